@@ -128,7 +128,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is dropping spans: {{ $labels.reason }}"
       - alert: DiwanSamplesDropped
-        expr: increase(diwan_metrics_samples_dropped_total{reason!="native_histogram"}[5m]) > 0
+        expr: increase(diwan_metrics_samples_dropped_total[5m]) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -172,6 +172,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot store the samples from {{ $labels.source }}"
+      - alert: DiwanDiscoveryFailing
+        expr: diwan_metrics_discovery_errors > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot discover some targets of prometheus.yml"
       - alert: DiwanMetricsCorrupt
         expr: diwan_metrics_corrupt > 0
         labels: { severity: warning }
@@ -194,6 +200,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} rules cannot be evaluated"
+      - alert: DiwanAlertsWithheld
+        expr: max by (alert, severity) (diwan_metrics_alerts_withheld) > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.alert }} cannot be confirmed, because the samples of a node are missing"
       - alert: DiwanNotificationsFailing
         expr: sum(diwan_metrics_receivers_failing) > 0 or sum(increase(diwan_metrics_notifications_dropped_total[10m])) > 0
         for: 5m

@@ -54,6 +54,11 @@ impl ConsoleLink {
         let local = format!("http://{}/", settings.admin);
         Self { local, remote }
     }
+
+    /// Returns the URL that the most browsers can reach.
+    pub(crate) fn into_url(self) -> String {
+        self.remote.unwrap_or(self.local)
+    }
 }
 
 /// Replaces the error response for a start page. All other responses are unchanged.

@@ -29,6 +29,7 @@ mod origin;
 mod own_traces;
 mod ports;
 mod probe;
+mod process_memory;
 pub mod raft_client;
 pub mod raft_operation;
 mod repair;

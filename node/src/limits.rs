@@ -4,12 +4,17 @@ use axum::http::request::Parts;
 use diwan_core_metrics::Readings;
 use diwan_core_net::admission::{
     CLIENT_CONNECTIONS, CLIENT_MEMORY, ConnectionPool, PEER_CONNECTIONS, PEER_MEMORY,
+    TELEMETRY_MEMORY,
 };
 use rustix::process::{Resource, getrlimit, setrlimit};
 
+use super::process_memory::process_memory_bytes;
 use super::settings::Limits;
 use super::{ROLES, meta};
 use diwan_core_http::server::{Syntax, default_rules};
+
+/// The smallest memory budget for metrics and traces.
+const TELEMETRY_BYTES_MIN: usize = 32 << 20;
 
 /// Connections to the admin API.
 pub(crate) static ADMIN_CONNECTIONS: ConnectionPool = ConnectionPool::new("admin");
@@ -56,6 +61,10 @@ pub(crate) fn apply_limits(limits: &Limits) {
 
     CLIENT_MEMORY.set_limit(limits.request_memory_bytes_max);
     PEER_MEMORY.set_limit(limits.request_memory_bytes_max);
+    TELEMETRY_MEMORY.set_limit(match limits.telemetry_memory_bytes_max {
+        0 => (process_memory_bytes() / 4).max(TELEMETRY_BYTES_MIN),
+        configured => configured,
+    });
 }
 
 /// Returns whether the body of an admin route is a file that is not JSON.
@@ -109,7 +118,7 @@ pub(crate) fn read_metrics(readings: &Readings) {
         );
     }
 
-    for budget in [&CLIENT_MEMORY, &PEER_MEMORY] {
+    for budget in [&CLIENT_MEMORY, &PEER_MEMORY, &TELEMETRY_MEMORY] {
         let label = ("budget", budget.name());
         let add = |name, help, bytes: usize| readings.add(name, help, &[label], bytes as f64);
         add(

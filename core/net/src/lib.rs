@@ -51,6 +51,7 @@ pub use server::{LateAnswers, Released, Server, ServerOptions, WithoutTls, liste
 pub use session::{HandOver, Protocol, ProtocolWorker, Received, Recognition, Serving, Session};
 pub use socket::Socket;
 pub use stats::Stats;
+pub use system_roots::find_system_roots;
 pub use tls::{ClientAuth, ClientTls, Curves, Pem, ServerTls, TlsError, check_issuer, read_pem};
 pub use tls_contexts::{PeerCertificates, TlsContext, TlsContextSettings, TlsContexts};
 pub use tokio_rustls::server::TlsStream;

@@ -36,6 +36,12 @@ pub enum QueryError {
          use a longer step"
     )]
     TooManyValues(u64),
+    /// The query needs more memory than the node allows for one query.
+    #[error("{0}")]
+    TooMuchMemory(String),
+    /// Other work holds the memory that the query needs.
+    #[error("{0}")]
+    Busy(String),
     #[error("the query timed out or was cancelled")]
     Cancelled,
     /// The storage could not read a series.

@@ -6,12 +6,14 @@ use std::collections::BTreeSet;
 use promql_parser::parser::Expr;
 
 use crate::vector::{Row, Sink, Steps};
-use crate::{Annotation, Options, QueryError, QueryOutcome, Storage, Value};
+use crate::{Annotation, Options, QueryError, QueryOutcome, Sample, Storage, Value};
 
 /// Maximum number of annotations in a result.
 const ANNOTATIONS_MAX: usize = 20;
 /// The memory of a row apart from its values, in values of eight bytes.
 const ROW_OVERHEAD: usize = 32;
+/// The memory of a value once it is a sample of the result, which also has a time.
+const BYTES_PER_VALUE: usize = size_of::<Sample>();
 
 pub(crate) struct Evaluator<'a> {
     pub(crate) storage: &'a dyn Storage,
@@ -91,6 +93,8 @@ impl<'a> Evaluator<'a> {
         if self.values.get() > self.options.values_max {
             return Err(QueryError::TooManyValues(self.options.values_max));
         }
+
+        (self.options.reserve_bytes)((self.values.get() as usize).saturating_mul(BYTES_PER_VALUE))?;
         self.check_cancelled()
     }
 
@@ -120,8 +124,9 @@ impl<'a> Evaluator<'a> {
     pub(crate) fn collect_rows(&self, expr: &Expr, steps: Steps) -> Result<Vec<Row>, QueryError> {
         let mut rows = Vec::new();
         self.eval_vector(expr, steps, &mut |row| {
+            self.reserve_values(steps.count + row.labels.text_bytes() / BYTES_PER_VALUE)?;
             rows.push(row);
-            self.reserve_values(steps.count)
+            Ok(())
         })?;
         Ok(rows)
     }

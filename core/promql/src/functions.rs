@@ -8,8 +8,8 @@ use promql_parser::parser::value::ValueType;
 use promql_parser::parser::{Call, Expr};
 
 use crate::evaluate::{Evaluator, strip_parentheses};
+use crate::go_regex::compile_anchored_regex;
 use crate::math::compare_nan_last;
-use crate::storage::compile_anchored_regex;
 use crate::vector::{Row, Sink, Steps, merge_rows};
 use crate::{Annotation, Labels, METRIC_NAME, Matcher, Operator, QueryError};
 

@@ -53,6 +53,13 @@ impl Labels {
         self.0.truncate(count);
     }
 
+    /// Returns the total length of the names and values.
+    pub fn text_bytes(&self) -> usize {
+        self.iter()
+            .map(|(name, value)| name.len() + value.len())
+            .sum()
+    }
+
     /// Returns a copy with the labels whose names are `wanted`.
     pub(crate) fn filtered(&self, wanted: impl Fn(&str) -> bool) -> Self {
         Self(

@@ -9,6 +9,7 @@ use promql_parser::parser::{self, Expr, token};
 use crate::durations::{QueryTiming, resolve_durations, split_tokens};
 use crate::evaluate::Evaluator;
 use crate::labels::is_metadata;
+use crate::strings::rewrite_strings;
 use crate::vector::{Row, Steps, merge_rows};
 use crate::{Annotation, Labels, Matcher, QueryError, Sample, Storage};
 
@@ -46,6 +47,9 @@ pub struct Options<'a> {
     pub values_max: u64,
     /// Is called regularly, and ends the query by returning true.
     pub is_cancelled: &'a dyn Fn() -> bool,
+    /// Is called with an upper bound of the query's memory in bytes, whenever that grows. It ends
+    /// the query by returning an error.
+    pub reserve_bytes: &'a dyn Fn(usize) -> Result<(), QueryError>,
 }
 
 impl Default for Options<'_> {
@@ -56,6 +60,7 @@ impl Default for Options<'_> {
             samples_max: 500_000_000,
             values_max: 25_000_000,
             is_cancelled: &|| false,
+            reserve_bytes: &|_| Ok(()),
         }
     }
 }
@@ -87,7 +92,7 @@ pub struct QueryOutcome {
 /// A valid PromQL expression.
 #[derive(Clone, Debug)]
 pub struct Query {
-    expr: Expr,
+    pub(crate) expr: Expr,
     /// The text of a query whose durations depend on its step or range.
     variable_text: Option<String>,
 }
@@ -115,7 +120,7 @@ fn experimental_syntax(text: &str) -> Option<String> {
 }
 
 fn parse_query(text: &str, timing: Option<QueryTiming>) -> Result<Query, QueryError> {
-    let resolved = resolve_durations(text, timing)?;
+    let resolved = resolve_durations(&rewrite_strings(text)?.text, timing)?;
     let expr = parser::parse(&resolved.text).map_err(|reason| match experimental_syntax(text) {
         Some(feature) => QueryError::Unsupported(feature),
         None => QueryError::Invalid(format!("parse error: {reason}")),
@@ -139,7 +144,7 @@ fn find_selectors(expr: &Expr, selectors: &mut Vec<Vec<Matcher>>) -> Result<(), 
         .try_for_each(|item| find_selectors(item, selectors))
 }
 
-fn child_expressions(expr: &Expr) -> Vec<&Expr> {
+pub(crate) fn child_expressions(expr: &Expr) -> Vec<&Expr> {
     match expr {
         Expr::Call(call) => call.args.args.iter().map(|item| &**item).collect(),
         Expr::Aggregate(item) => item
@@ -213,11 +218,13 @@ fn rows_to_series(mut rows: Vec<Row>, steps: Steps) -> Result<Vec<Series>, Query
 
     let series = |row: Row| {
         let values = steps.times_ms().zip(row.values);
-        let samples =
-            values.filter_map(|(time_ms, slot)| slot.get().map(|value| Sample { time_ms, value }));
+        let mut samples = Vec::with_capacity(steps.count);
+        samples.extend(
+            values.filter_map(|(time_ms, slot)| slot.get().map(|value| Sample { time_ms, value })),
+        );
         Series {
             labels: row.labels,
-            samples: samples.collect(),
+            samples,
         }
     };
     Ok(merge_rows(rows)?.into_iter().map(series).collect())
@@ -243,6 +250,25 @@ impl Query {
         parse_query(text, None)
     }
 
+    /// Returns an expression in Prometheus' standard layout, without its comments.
+    ///
+    /// # Errors
+    ///
+    /// See [`Query::parse`].
+    pub fn format(text: &str) -> Result<String, QueryError> {
+        let query = Self::parse(text)?;
+        // The parsed expression has placeholders for durations such as `step()`.
+        if let Some(text) = query.variable_text {
+            return Ok(text);
+        }
+
+        let mut formatted = query.expr.prettify();
+        for (translation, original) in rewrite_strings(text)?.patterns {
+            formatted = formatted.replace(&format!("~{translation}"), &format!("~{original}"));
+        }
+        Ok(formatted)
+    }
+
     /// Returns the matchers of each selector in the expression.
     ///
     /// # Errors
@@ -256,6 +282,12 @@ impl Query {
     /// Returns true if the expression is one instant vector selector.
     pub fn is_selector(&self) -> bool {
         matches!(self.expr, Expr::VectorSelector(_))
+    }
+
+    /// Returns true if the expression is a selector with `offset` or `@`.
+    pub fn has_time_modifier(&self) -> bool {
+        matches!(&self.expr, Expr::VectorSelector(selector)
+            if selector.offset.is_some() || selector.at.is_some())
     }
 
     fn resolved_expr(&self, timing: QueryTiming) -> Result<Cow<'_, Expr>, QueryError> {

@@ -238,7 +238,7 @@ impl Evaluator<'_> {
     ) -> Result<Vec<Series>, QueryError> {
         let mut series = Vec::new();
         self.eval_ranges(expr, steps, &mut |row| {
-            self.reserve_values(2 * row.samples.len())?;
+            self.reserve_values(2 * row.samples.len() + row.labels.text_bytes() / 8)?;
             if !row.samples.is_empty() {
                 series.push(Series {
                     labels: row

@@ -4,7 +4,7 @@ use promql_parser::label::MatchOp;
 use promql_parser::parser::VectorSelector;
 use regex::Regex;
 
-use crate::{Labels, METRIC_NAME, QueryError, Sample};
+use crate::{Labels, METRIC_NAME, QueryError, Sample, compile_anchored_regex};
 
 /// Receives one series with its samples in the order of their times.
 pub type Visitor<'a> = dyn FnMut(&Labels, &[Sample]) -> Result<(), QueryError> + 'a;
@@ -42,15 +42,20 @@ pub struct Matcher {
     operator: Operator,
     value: String,
     regex: Option<Regex>,
+    /// Whether the label is the bound of a bucket or a quantile.
+    is_bound: bool,
 }
 
-/// Compiles a regular expression that must match a whole value, including its line breaks.
-pub(crate) fn compile_anchored_regex(pattern: &str) -> Result<Regex, regex::Error> {
-    Regex::new(&format!("^(?s:{pattern})$"))
+/// Returns `1.0` for `1` and the reverse. Prometheus 3 stores a scraped bound with the fraction and
+/// earlier versions without it, so the dashboards of both must find their series.
+fn other_spelling(bound: &str) -> Option<String> {
+    let integer = bound.strip_suffix(".0");
+    integer.unwrap_or(bound).parse::<i64>().ok()?;
+    Some(integer.map_or_else(|| format!("{bound}.0"), str::to_owned))
 }
 
 impl Matcher {
-    /// Creates a matcher. A regular expression has the syntax of the `regex` crate.
+    /// Creates a matcher. A regular expression has the syntax of Go.
     ///
     /// # Errors
     ///
@@ -63,6 +68,7 @@ impl Matcher {
             operator,
             value: value.to_owned(),
             regex: regex.map_err(|error| QueryError::Invalid(error.to_string()))?,
+            is_bound: matches!(name, "le" | "quantile"),
         })
     }
 
@@ -80,12 +86,19 @@ impl Matcher {
         &self.value
     }
 
+    /// Returns whether the matcher compares with exactly one value, which an index can look up.
+    pub fn is_exact(&self) -> bool {
+        self.regex.is_none() && !self.is_bound
+    }
+
     /// Tests a value. An absent label has the empty value.
     pub fn matches(&self, value: &str) -> bool {
-        let is_match = match &self.regex {
+        let test = |value: &str| match &self.regex {
             Some(regex) => regex.is_match(value),
             None => self.value == value,
         };
+        let is_match =
+            test(value) || self.is_bound && other_spelling(value).is_some_and(|bound| test(&bound));
         is_match == matches!(self.operator, Operator::Equal | Operator::Matches)
     }
 
@@ -94,14 +107,13 @@ impl Matcher {
         let name = selector.name.iter();
         let name = name.map(|name| Self::new(METRIC_NAME, Operator::Equal, name));
         let label_matchers = selector.matchers.matchers.iter().map(|matcher| {
-            let (operator, value) = match &matcher.op {
-                MatchOp::Equal => (Operator::Equal, &*matcher.value),
-                MatchOp::NotEqual => (Operator::NotEqual, &*matcher.value),
-                // The parser has adapted the syntax of Go, but its `.` omits line breaks.
-                MatchOp::Re(regex) => (Operator::Matches, regex.as_str()),
-                MatchOp::NotRe(regex) => (Operator::DoesNotMatch, regex.as_str()),
+            let operator = match matcher.op {
+                MatchOp::Equal => Operator::Equal,
+                MatchOp::NotEqual => Operator::NotEqual,
+                MatchOp::Re(_) => Operator::Matches,
+                MatchOp::NotRe(_) => Operator::DoesNotMatch,
             };
-            Self::new(&matcher.name, operator, value)
+            Self::new(&matcher.name, operator, &matcher.value)
         });
         name.chain(label_matchers).collect()
     }

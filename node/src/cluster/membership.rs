@@ -266,6 +266,14 @@ async fn warnings_after_change(
 ) -> Vec<String> {
     let mut notes = Vec::new();
     if let (Some(old), _) = change.removed_and_added()
+        && rows.iter().any(|row| row.changed)
+    {
+        notes.push(format!(
+            "The metric samples, traces and audit log that {old} has stored are not replicated, so \
+             queries and alert rules no longer include them. They remain in its data directory."
+        ));
+    }
+    if let (Some(old), _) = change.removed_and_added()
         && has_damage
     {
         notes.push(format!(

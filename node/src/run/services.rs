@@ -78,6 +78,7 @@ pub(super) fn role_context(
     Ok(Node {
         name: settings.node.to_string(),
         host: settings.node.host().to_owned(),
+        console_url: ConsoleLink::new(settings).into_url(),
         data: storage.data.clone(),
         segment_bytes: settings.wal.segment_bytes,
         cluster: Arc::new(role_cluster::NodeCluster(node.clone())),

@@ -49,6 +49,14 @@ pub(super) fn check_ranges(file: &File) -> Result<(), ConfigError> {
         16 << 20,
         1 << 40,
     )?;
+    if file.limits.telemetry_memory_bytes_max > 0 {
+        check_in_range(
+            "limits.telemetry_memory_bytes_max",
+            file.limits.telemetry_memory_bytes_max as u64,
+            32 << 20,
+            1 << 40,
+        )?;
+    }
     check_in_range(
         "limits.cache_bytes_max",
         file.limits.cache_bytes_max as u64,

@@ -201,6 +201,9 @@ section! { Limits {
     client_connections_max: usize = 0,
     /// memory budget for requests in flight, 16 MiB to 1 TiB
     request_memory_bytes_max: usize = 256 << 20,
+    /// memory budget for queries and ingestion of metrics and traces, from 32 MiB; 0 for a quarter
+    /// of the memory that the process may use
+    telemetry_memory_bytes_max: usize = 0,
 } }
 
 section! { Cluster {

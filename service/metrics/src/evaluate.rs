@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use diwan_core_net::admission::{TelemetryMemory, TelemetryMemoryError, TelemetryWork};
 use diwan_core_promql::{
     Annotation, Labels, Matcher, Query, QueryError, QueryOutcome, Storage, Visitor,
 };
@@ -13,10 +14,14 @@ use diwan_wire_samples::key;
 use tokio::sync::Semaphore;
 
 use crate::Metrics;
-use crate::peers::FailedNodes;
+use crate::peers::{FailedNodes, PAGE_BYTES};
 
 /// Maximum number of values that a query keeps in memory, which also bounds its result.
 const VALUES_MAX: u64 = 10_000_000;
+/// The memory of a cursor for each series of the head that it may select.
+const CURSOR_BYTES_PER_SERIES: usize = 24;
+/// The step by which the reservation of a query grows.
+const RESERVATION_STEP_BYTES: usize = 64 << 10;
 
 /// The times at which a query is evaluated, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +36,41 @@ pub(crate) enum EvaluationTimes {
 
 /// The view of one query on the cluster. It lives on a blocking thread.
 pub(crate) struct QueryContext<'a> {
-    metrics: &'a Metrics,
+    pub(crate) metrics: &'a Metrics,
     is_cancelled: &'a dyn Fn() -> bool,
     pub(crate) failed_nodes: FailedNodes,
     pub(crate) warnings: RefCell<BTreeSet<String>>,
+    memory: RefCell<TelemetryMemory>,
+    /// The memory that reading needs, whatever the size of the result.
+    reading_bytes: usize,
+}
+
+pub(crate) fn to_query_error(error: TelemetryMemoryError) -> QueryError {
+    match error {
+        TelemetryMemoryError::TooLarge { .. } => QueryError::TooMuchMemory(error.to_string()),
+        TelemetryMemoryError::Busy => QueryError::Busy(error.to_string()),
+    }
 }
 
 impl QueryContext<'_> {
+    /// Reserves memory for a result of `bytes` in total.
+    pub(crate) fn reserve_result(&self, bytes: usize) -> Result<(), QueryError> {
+        let total = self.reading_bytes + bytes.next_multiple_of(RESERVATION_STEP_BYTES);
+        self.memory
+            .borrow_mut()
+            .grow_to(total)
+            .map_err(to_query_error)
+    }
+
+    /// Returns the reservation for a finished result of `bytes`, to be held while it is sent.
+    pub(crate) fn take_memory(&self, bytes: usize) -> TelemetryMemory {
+        let mut memory = self
+            .memory
+            .replace(self.metrics.reserve_memory(TelemetryWork::Query));
+        memory.shrink_to(bytes + RESERVATION_STEP_BYTES);
+        memory
+    }
+
     /// Calls `visit` for each selected series until it returns false.
     pub(crate) fn scan(
         &self,
@@ -69,6 +102,7 @@ impl QueryContext<'_> {
             samples_max: self.metrics.options.query_samples_max,
             values_max: VALUES_MAX,
             is_cancelled: self.is_cancelled,
+            reserve_bytes: &|bytes| self.reserve_result(bytes),
             ..Default::default()
         };
 
@@ -117,11 +151,18 @@ impl Storage for QueryContext<'_> {
 }
 
 impl Metrics {
+    /// Returns the memory of a query's cursors: the list of local series, and a page of each node.
+    fn reading_bytes(&self) -> usize {
+        let other_nodes = self.peers.others.borrow().len();
+        self.store.size().series as usize * CURSOR_BYTES_PER_SERIES + other_nodes * PAGE_BYTES
+    }
+
     /// Runs `read` on a blocking thread once `slots` has a permit. It is cancelled after `timeout`,
     /// or when the returned future is dropped because the client has disconnected.
     pub(crate) async fn run_query<T: Send + 'static>(
         &self,
         slots: &Arc<Semaphore>,
+        work: TelemetryWork,
         timeout: Duration,
         read: impl FnOnce(&QueryContext<'_>) -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, QueryError> {
@@ -138,12 +179,16 @@ impl Metrics {
             let task = tokio::task::spawn_blocking(move || {
                 let _permit = permit;
                 let is_cancelled = || caller.strong_count() == 0;
-                read(&QueryContext {
+                let context = QueryContext {
                     metrics: &metrics,
                     is_cancelled: &is_cancelled,
                     failed_nodes: FailedNodes::default(),
                     warnings: RefCell::default(),
-                })
+                    memory: RefCell::new(metrics.reserve_memory(work)),
+                    reading_bytes: metrics.reading_bytes(),
+                };
+                context.reserve_result(0)?;
+                read(&context)
             });
             Some(
                 task.await
@@ -160,7 +205,12 @@ impl Metrics {
         let result_label = match &result {
             Ok(_) => "ok",
             Err(QueryError::Cancelled) => "timeout",
-            Err(QueryError::TooManySamples(_) | QueryError::TooManyValues(_)) => "limit",
+            Err(
+                QueryError::TooManySamples(_)
+                | QueryError::TooManyValues(_)
+                | QueryError::TooMuchMemory(_)
+                | QueryError::Busy(_),
+            ) => "limit",
             Err(_) => "error",
         };
         *self.queries.lock().entry(result_label).or_default() += 1;

@@ -5,15 +5,23 @@
 //! them.
 
 mod api;
+mod deletion;
+mod deltas;
+mod download;
 mod evaluate;
+mod forward;
 mod ingest;
 mod peers;
+mod prometheus_file;
 pub mod role;
 pub mod rules;
 mod scrape;
 mod service;
 mod unresponsive;
+mod yaml;
 
 pub use peers::Peers;
+pub use prometheus_file::check_prometheus_file;
 pub use scrape::{ScrapeOptions, StaticTarget, TargetError};
 pub use service::{Metrics, Options};
+pub use yaml::FileError;

@@ -7,19 +7,22 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use diwan_core_promql::{Matcher, Operator, Sample};
-use diwan_storage_service_host::{Caller, PendingCall};
+use diwan_storage_service_host::{CallError, Caller, PendingCall};
 use diwan_storage_tsdb::{Cursor, Selection, read_series, write_series};
+use diwan_wire_samples::Metadata;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::Metrics;
+use crate::deletion::DeletionResponse;
+use crate::deltas::{WireSeries, to_wire_sample};
 
 /// Size at which a page of series ends.
-const PAGE_BYTES: usize = 2 << 20;
+pub(crate) const PAGE_BYTES: usize = 2 << 20;
 const OPERATORS: [Operator; 4] = [
     Operator::Equal,
     Operator::NotEqual,
@@ -34,6 +37,8 @@ pub struct Peers {
     pub others: watch::Receiver<Vec<String>>,
     /// Delivers a request to [`Metrics::handle_peer`] on another node.
     pub caller: Arc<dyn Caller>,
+    /// Like `caller`, with a timeout that allows for rewriting blocks.
+    pub maintenance_caller: Arc<dyn Caller>,
 }
 
 /// A [`Selection`] in a message. An operator is its index in [`OPERATORS`].
@@ -101,6 +106,24 @@ pub(crate) enum PeerRequest {
     /// The IDs of the targets that the node is configured to scrape.
     TargetIds,
     Status,
+    /// Passes a sender's series to its owner.
+    Deltas(Vec<WireSeries>),
+    LastSamples(WireSelection),
+    Delete {
+        selector: WireSelection,
+        dry_run: bool,
+    },
+}
+
+/// The reason why another node's part of a result is missing.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("it is shutting down")]
+    Stopped,
+    #[error("malformed response")]
+    Malformed,
 }
 
 /// The key of a series, and the labels, time and value of one of its exemplars.
@@ -135,10 +158,12 @@ impl Peers {
 
 async fn await_response(
     call: JoinHandle<<PendingCall as Future>::Output>,
-) -> Result<Bytes, String> {
-    call.await
-        .map_err(|error| error.to_string())?
-        .map_err(|error| error.to_string())
+) -> Result<Bytes, PeerError> {
+    Ok(call.await.map_err(|_| PeerError::Stopped)??)
+}
+
+fn parse_response<T: DeserializeOwned>(body: Result<Bytes, PeerError>) -> Result<T, PeerError> {
+    serde_json::from_slice(&body?).map_err(|_| PeerError::Malformed)
 }
 
 impl Metrics {
@@ -148,6 +173,15 @@ impl Metrics {
     }
 
     async fn respond(&self, request: PeerRequest) -> Option<Bytes> {
+        if let PeerRequest::Deltas(series) = request {
+            let response = self.store_for_peer(series).await;
+            return serde_json::to_vec(&response).ok().map(Bytes::from);
+        }
+        self.respond_from_store(request).await
+    }
+
+    /// Handles a request that needs no other node.
+    pub(crate) async fn respond_from_store(&self, request: PeerRequest) -> Option<Bytes> {
         let metrics = self.clone();
         let response = tokio::task::spawn_blocking(move || metrics.respond_blocking(request));
         response.await.ok()?.map(Bytes::from)
@@ -168,38 +202,58 @@ impl Metrics {
                     .labels(&selector.into_selection()?, name.as_deref(), limit)
             ),
             PeerRequest::Exemplars { selector, limit } => {
-                let (exemplars, warnings) =
-                    self.store.exemplars(&selector.into_selection()?, limit);
-                let exemplars = exemplars.into_iter().map(|(key, it)| {
-                    (
-                        key,
-                        it.labels,
-                        it.sample.time_ms,
-                        diwan_core_promql::format_value(it.sample.value),
-                    )
-                });
-                json!((exemplars.collect::<Vec<FoundExemplar>>(), warnings))
+                self.describe_exemplars(&selector.into_selection()?, limit)
             }
-            PeerRequest::Metadata { metric } => {
-                let metadata = self.metadata.lock();
-                let selected = metadata
-                    .values()
-                    .filter(|it| metric.as_ref().is_none_or(|name| *name == it.name));
-                selected
-                    .map(|it| {
-                        (
-                            &*it.name,
-                            json!([{ "type": it.kind, "help": it.help, "unit": it.unit }]),
-                        )
-                    })
-                    .collect()
+            PeerRequest::Metadata { metric } => self.describe_metrics(metric.as_deref()),
+            PeerRequest::LastSamples(selector) => {
+                let samples = self
+                    .store
+                    .last_samples(&selector.into_selection()?)
+                    .into_iter();
+                json!(Vec::from_iter(
+                    samples.map(|(key, sample)| (key, to_wire_sample(&sample)))
+                ))
             }
+            PeerRequest::Delete { selector, dry_run } => {
+                json!(self.delete_local_series(&selector.into_selection()?, dry_run))
+            }
+            PeerRequest::Deltas(_) => return None,
             PeerRequest::Targets => json!(self.targets.lock().reports()),
             PeerRequest::TargetIds => json!(self.targets.lock().configured),
             PeerRequest::Status => json!(self.status()),
         };
 
         serde_json::to_vec(&response).ok()
+    }
+
+    fn describe_exemplars(&self, selection: &Selection, limit: usize) -> Value {
+        let (exemplars, warnings) = self.store.exemplars(selection, limit);
+        let exemplars = exemplars.into_iter().map(|(key, exemplar)| {
+            let value = diwan_core_promql::format_value(exemplar.sample.value);
+            (key, exemplar.labels, exemplar.sample.time_ms, value)
+        });
+        json!((exemplars.collect::<Vec<FoundExemplar>>(), warnings))
+    }
+
+    /// Returns the description of one metric, or those of all.
+    fn describe_metrics(&self, name: Option<&str>) -> Value {
+        let metadata = self.metadata.lock();
+        let selected = metadata
+            .values()
+            .filter(|metric| name.is_none_or(|name| name == metric.name));
+        let describe = |metric: &Metadata| json!([{ "type": metric.kind, "help": metric.help, "unit": metric.unit }]);
+        selected
+            .map(|metric| (&*metric.name, describe(metric)))
+            .collect()
+    }
+
+    fn delete_local_series(&self, selection: &Selection, dry_run: bool) -> DeletionResponse {
+        if dry_run {
+            return Ok(self.store.count_series(&selection.matchers));
+        }
+        self.store
+            .delete_series(&selection.matchers)
+            .map_err(|error| error.to_string())
     }
 
     fn encode_series_page(&self, selection: &Selection, with_samples: bool) -> Option<Vec<u8>> {
@@ -225,37 +279,57 @@ impl Metrics {
         Some([serde_json::to_vec(&header).ok()?, series].concat())
     }
 
+    /// Sends a request to the other nodes, and returns the responses of those that respond.
+    pub(crate) async fn gather_from_others<T: DeserializeOwned>(
+        &self,
+        request: &PeerRequest,
+    ) -> Vec<T> {
+        let others = self.peers.others.borrow().clone();
+        let calls = Vec::from_iter(others.iter().map(|node| self.peers.send(node, request)));
+
+        let mut responses = Vec::new();
+        for call in calls {
+            responses.extend(parse_response(await_response(call).await));
+        }
+        responses
+    }
+
+    /// Sends a request to every node, including this one, and returns the result of each.
+    pub(crate) async fn call_all_nodes<T: DeserializeOwned>(
+        &self,
+        caller: &Arc<dyn Caller>,
+        request: PeerRequest,
+    ) -> Vec<(String, Result<T, PeerError>)> {
+        let others = self.peers.others.borrow().clone();
+        let start_call =
+            |node: String| (tokio::spawn(caller.request(&node, request.encode())), node);
+        let calls = Vec::from_iter(others.into_iter().map(start_call));
+
+        let own_response = self
+            .respond_from_store(request)
+            .await
+            .ok_or(PeerError::Stopped);
+        let mut results = vec![(self.peers.own_name.clone(), parse_response(own_response))];
+        for (call, node) in calls {
+            results.push((node, parse_response(await_response(call).await)));
+        }
+        results
+    }
+
     /// Sends a request to every node, including this one. Returns the responses with the names of
     /// their nodes, and a warning for each node that has not responded.
     pub(crate) async fn gather_from_all_nodes<T: DeserializeOwned>(
         &self,
         request: PeerRequest,
     ) -> (Vec<(String, T)>, Vec<String>) {
-        let others = self.peers.others.borrow().clone();
-        let calls = Vec::from_iter(
-            others
-                .into_iter()
-                .map(|node| (self.peers.send(&node, &request), node)),
-        );
-
-        let local_result = self
-            .respond(request)
-            .await
-            .ok_or_else(|| "it is shutting down".to_owned());
-        let mut results = vec![(self.peers.own_name.clone(), local_result)];
-        for (call, node) in calls {
-            results.push((node, await_response(call).await));
-        }
-
         let mut responses = Vec::new();
         let mut warnings = Vec::new();
-        for (node, result) in results {
-            match result.and_then(|it| serde_json::from_slice(&it).map_err(|it| it.to_string())) {
+        for (node, result) in self.call_all_nodes(&self.peers.caller, request).await {
+            match result {
                 Ok(response) => responses.push((node, response)),
                 Err(error) => warnings.push(missing_node_warning(&node, error)),
             }
         }
-
         (responses, warnings)
     }
 
@@ -337,7 +411,7 @@ impl RemoteCursor {
     }
 
     /// Reads the next series. Returns `None` at the end.
-    fn next_key(&mut self) -> Result<Option<String>, String> {
+    fn next_key(&mut self) -> Result<Option<String>, PeerError> {
         while self.page.is_empty() {
             let Some(call) = self.next_page.take() else {
                 return Ok(None);
@@ -348,7 +422,7 @@ impl RemoteCursor {
             let header: PageHeader = values
                 .next()
                 .and_then(Result::ok)
-                .ok_or("malformed response")?;
+                .ok_or(PeerError::Malformed)?;
             page.advance(values.byte_offset());
             self.warnings.extend(
                 header
@@ -362,7 +436,7 @@ impl RemoteCursor {
         self.samples.clear();
         let mut rest = &self.page[..];
         let key = read_series(&mut rest, &mut self.samples)
-            .ok_or("malformed response")?
+            .ok_or(PeerError::Malformed)?
             .to_owned();
         self.page.advance(self.page.len() - rest.len());
 

@@ -6,49 +6,26 @@ use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::StatusCode;
-use diwan_storage_spool::{Endpoint, Forwarder, Protocol};
-use diwan_storage_tsdb::{SampleTap, Store};
+use diwan_core_net::admission::{MemoryBudget, TelemetryMemory, TelemetryWork};
+use diwan_storage_spool::{Endpoint, Forwarder};
+use diwan_storage_tsdb::Store;
 use diwan_wire_admin::metrics::{Forwarding, NodeMetricsStatus, SourceCounts};
-use diwan_wire_samples::{Batch, DropReason, Metadata, remote_write};
+use diwan_wire_samples::{DropReason, METRIC_NAME, Metadata};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::Peers;
+use crate::deltas::RecentRequests;
+use crate::forward::{REMOTE_WRITE, forwarding_tap};
 use crate::peers::PeerRequest;
+use crate::prometheus_file::{LabelSet, PrometheusFile, read_local_copy};
 use crate::rules::Rules;
 use crate::scrape::ScrapeTargets;
 
-/// Number of metrics in the list of the largest ones.
-const LARGEST_METRICS_COUNT: usize = 10;
+/// Number of metrics, and of jobs, in the lists of the largest ones.
+pub(crate) const LARGEST_COUNT: usize = 10;
 /// Maximum number of requests that are decoded at the same time. It bounds their memory.
 const CONCURRENT_DECODERS_MAX: usize = 2;
-
-/// Source: prometheus/docs:docs/specs/prw/remote_write_spec.md
-static REMOTE_WRITE: Protocol = Protocol {
-    signal: "metrics",
-    headers: &[
-        ("content-type", "application/x-protobuf"),
-        ("content-encoding", "snappy"),
-        ("x-prometheus-remote-write-version", "0.1.0"),
-    ],
-    // The records are compressed, by a factor of up to 20.
-    request_bytes: 256 << 10,
-    body: |records| {
-        let plain = records
-            .iter()
-            .flat_map(|it| snap::raw::Decoder::new().decompress_vec(it));
-        snappy_compress(&Vec::from_iter(plain).concat())
-    },
-    is_retried: |status| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS,
-};
-
-fn snappy_compress(plain: &[u8]) -> Vec<u8> {
-    // This fails only above 4 GiB.
-    snap::raw::Encoder::new()
-        .compress_vec(plain)
-        .unwrap_or_default()
-}
 
 pub(crate) fn now_ms() -> i64 {
     diwan_core_clock::unix_ms() as i64
@@ -64,6 +41,10 @@ pub struct Options {
     pub remote_write: Option<(Endpoint, u64)>,
     /// The server that executes the queries instead of this cluster.
     pub remote_query: Option<Endpoint>,
+    /// The attributes of an OTLP resource that become labels of all its series.
+    pub promoted_attributes: Vec<String>,
+    /// The budget to which queries and ingestion are charged.
+    pub memory: &'static MemoryBudget,
 }
 
 pub struct State {
@@ -79,6 +60,8 @@ pub struct State {
     pub(crate) decoders: Arc<Semaphore>,
     pub(crate) evaluators: Arc<Semaphore>,
     pub(crate) rules: Rules,
+    pub(crate) recent_deltas: Mutex<RecentRequests>,
+    pub(crate) prometheus_file: watch::Sender<Arc<PrometheusFile>>,
 }
 
 /// The metrics service of a node. It is cheap to clone.
@@ -108,11 +91,11 @@ impl Metrics {
             })
             .transpose()?;
 
-        let tap = forwarder.clone().map(|forwarder| -> SampleTap {
-            Box::new(move |batch: &Batch| {
-                remote_write::encode_v1(batch, |request| forwarder.push(&snappy_compress(request)));
-            })
-        });
+        let directory = options.store.directory.clone();
+        let file = tokio::task::spawn_blocking(move || read_local_copy(&directory)).await?;
+        let prometheus_file = watch::Sender::new(Arc::new(file));
+        let tap = forwarder.clone();
+        let tap = tap.map(|forwarder| forwarding_tap(forwarder, prometheus_file.subscribe()));
 
         let store = options.store.clone();
         let store = tokio::task::spawn_blocking(|| Store::open(store, tap)).await??;
@@ -131,7 +114,18 @@ impl Metrics {
             decoders: Arc::new(Semaphore::new(CONCURRENT_DECODERS_MAX)),
             evaluators: Arc::new(Semaphore::new(evaluators.clamp(2, 8))),
             rules: Rules::default(),
+            recent_deltas: Mutex::default(),
+            prometheus_file,
         })))
+    }
+
+    pub(crate) fn external_labels(&self) -> Arc<LabelSet> {
+        self.prometheus_file.borrow().external_labels.clone()
+    }
+
+    /// Returns an empty reservation in the node's budget for metrics and traces.
+    pub(crate) fn reserve_memory(&self, work: TelemetryWork) -> TelemetryMemory {
+        TelemetryMemory::new(self.options.memory, work)
     }
 
     /// Stops the store. Later appends fail.
@@ -150,7 +144,14 @@ impl Metrics {
 
         let dropped = DropReason::ALL
             .map(|(reason, name)| (name.to_owned(), count(&counters.dropped[reason as usize])));
+        let largest_values = |label| {
+            self.store
+                .largest_values(label, LARGEST_COUNT)
+                .into_iter()
+                .collect()
+        };
         let (targets, failing_targets) = self.targets.lock().counts();
+        let discovery_errors = self.targets.lock().discovery.errors.clone();
 
         NodeMetricsStatus {
             node: self.peers.own_name.clone(),
@@ -167,13 +168,16 @@ impl Metrics {
                 .iter()
                 .map(|(name, counts)| ((*name).to_owned(), counts.clone()))
                 .collect(),
-            largest: self
+            largest: largest_values(METRIC_NAME),
+            largest_jobs: largest_values("job"),
+            largest_labels: self
                 .store
-                .largest_metrics(LARGEST_METRICS_COUNT)
+                .largest_labels(LARGEST_COUNT)
                 .into_iter()
                 .collect(),
             targets,
             failing_targets,
+            discovery_errors,
             remote_write: self
                 .forwarder
                 .as_ref()

@@ -83,6 +83,7 @@ mod tests {
         let peers = Peers {
             own_name: "a".to_owned(),
             others,
+            maintenance_caller: caller.clone(),
             caller,
         }
         .with_fail_fast(Bytes::new());

@@ -1,3 +1,4 @@
+use axum::http::Request;
 use serde_json::json;
 
 use crate::harness::{TestNetwork, now_ms};
@@ -89,5 +90,37 @@ async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
                     .contains("node c has not responded"),
             "{body}"
         );
+    }
+}
+
+#[tokio::test]
+async fn series_are_deleted_from_all_nodes_and_a_missing_node_is_named() {
+    let network = TestNetwork::default();
+    let names = ["a", "b", "c"];
+    let first = network.start_node("a", &names, |_| {}).await;
+    let second = network.start_node("b", &names, |_| {}).await;
+    for node in [&first, &second] {
+        node.remote_write("x{job=\"search\"} 1\nx{job=\"shop\"} 2", now_ms())
+            .await;
+    }
+
+    let delete = async |selector: &str, dry_run: bool| {
+        let body = json!({ "selector": selector, "dry_run": dry_run }).to_string();
+        first
+            .send(Request::post("/metrics/v1/series/delete"), body)
+            .await
+    };
+    for selector in ["sum(x)", "x offset 1h", "x[1h]", "{}"] {
+        assert_eq!(delete(selector, false).await.0, 400, "{selector}");
+    }
+
+    for (dry_run, remaining) in [(true, &[1.0, 2.0][..]), (false, &[2.0])] {
+        let expected =
+            json!({ "series": { "a": 1, "b": 1 }, "errors": ["node c has not responded: down"] });
+        assert_eq!(
+            delete("x{job='search'}", dry_run).await,
+            (200, expected.to_string())
+        );
+        assert_eq!(second.query_values("x").await, remaining);
     }
 }

@@ -44,7 +44,9 @@ impl TestNetwork {
             keep_ms: 86_400_000,
             bytes_max: 1 << 30,
             series_max: 100_000,
+            series_per_job_max: usize::MAX,
             series_per_metric_max: 50_000,
+            head_bytes_max: 1 << 30,
         };
         let mut options = Options {
             store,
@@ -52,6 +54,8 @@ impl TestNetwork {
             query_samples_max: 1_000_000,
             remote_write: None,
             remote_query: None,
+            promoted_attributes: Vec::new(),
+            memory: &diwan_core_net::admission::TELEMETRY_MEMORY,
         };
         adjust(&mut options);
 
@@ -74,6 +78,7 @@ impl TestNetwork {
         let peers = Peers {
             own_name: name.to_owned(),
             others: watch::channel(others.collect()).1,
+            maintenance_caller: caller.clone(),
             caller,
         };
 
@@ -130,12 +135,15 @@ impl TestNode {
                 time_ms,
                 is_open_metrics: false,
                 labels: &[],
+                ..Scrape::default()
             },
         )
         .unwrap();
 
         let mut request = Vec::new();
-        remote_write::encode_v1(&batch, |part| request.extend_from_slice(part));
+        remote_write::encode_v1(&batch, &Default::default(), |part| {
+            request.extend_from_slice(part)
+        });
         let body = snap::raw::Encoder::new().compress_vec(&request).unwrap();
 
         self.send(

@@ -1,10 +1,16 @@
 use std::io::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use axum::http::Request;
+use axum::Router;
+use axum::body::Bytes;
+use axum::http::{Request, StatusCode};
 use diwan_storage_spool::Endpoint;
+use diwan_testkit::eventually_value_async;
+use diwan_wire_samples::remote_write;
 use serde_json::{Value, json};
 
-use crate::harness::{TestNode, now_ms, serve_on_loopback, start_single_node};
+use crate::harness::{TestNetwork, TestNode, now_ms, serve_on_loopback, start_single_node};
 
 async fn export_otlp_metric(node: &TestNode, metric: Value) -> (u16, String) {
     let resource =
@@ -51,12 +57,97 @@ async fn deltas_are_accumulated_once_locally_and_for_remote_write() {
         json!({ "orders_total": [{ "type": "counter", "help": "Orders placed", "unit": "" }] });
     assert_eq!(node.get_data("metadata", &[]).await, expected_metadata);
 
-    let (status, late_response) = export_otlp_metric(&node, delta_counter(start, 1)).await;
-    assert!(
-        status == 200
-            && late_response.contains(r#""rejectedDataPoints":"1""#)
-            && late_response.contains("out of order"),
-        "{late_response}"
+    // A request that arrives late still counts.
+    assert_eq!(
+        export_otlp_metric(&node, delta_counter(start, 1)).await.1,
+        "{}"
+    );
+    assert_eq!(node.query_values("orders_total").await, [10.0]);
+}
+
+#[tokio::test]
+async fn deltas_through_a_load_balancer_add_up_also_while_nodes_fail() {
+    let network = TestNetwork::default();
+    let names = ["a", "b", "c"];
+    let mut nodes = Vec::new();
+    for name in names {
+        nodes.push(network.start_node(name, &names, |_| {}).await);
+    }
+
+    // Each request is also retried on the next node.
+    let mut time_ms = now_ms() - 100_000;
+    for index in 0..6 {
+        time_ms += 1_000;
+        for node in [&nodes[index % 3], &nodes[(index + 1) % 3]] {
+            assert_eq!(
+                export_otlp_metric(node, delta_counter(time_ms, 50)).await.1,
+                "{}"
+            );
+        }
+    }
+    assert_eq!(nodes[0].query_values("orders_total").await, [300.0]);
+
+    // Each node is down for one request, and back for the next one.
+    for (index, name) in names.into_iter().enumerate() {
+        let stopped = network.0.lock().remove(name).unwrap();
+        export_otlp_metric(&nodes[(index + 1) % 3], delta_counter(time_ms + 1_000, 10)).await;
+        network.0.lock().insert(name.to_owned(), stopped);
+        export_otlp_metric(&nodes[index], delta_counter(time_ms + 2_000, 10)).await;
+        time_ms += 2_000;
+    }
+
+    // The increase is summed by hand, because `increase` extrapolates.
+    let data = nodes[0]
+        .get_data("query", &[("query", "orders_total[5m]")])
+        .await;
+    let points = data["result"][0]["values"].as_array().unwrap().iter();
+    let totals =
+        Vec::from_iter(points.map(|point| point[1].as_str().unwrap().parse::<u64>().unwrap()));
+    let increases = totals
+        .windows(2)
+        .map(|pair| pair[1].checked_sub(pair[0]).unwrap_or(pair[1]));
+    assert_eq!(increases.sum::<u64>(), 360, "{totals:?}");
+}
+
+#[tokio::test]
+async fn a_sample_that_the_remote_target_rejects_costs_no_other_sample() {
+    // Like Prometheus, the target rolls back a whole request for one old sample.
+    let accepted = Arc::new(AtomicUsize::new(0));
+    let counter = accepted.clone();
+    let receive = async move |body: Bytes| {
+        let request = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
+        let batch = remote_write::decode_v1(&request).unwrap();
+        if batch.series().any(|series| series.key.contains("late")) {
+            return StatusCode::BAD_REQUEST;
+        }
+        counter.fetch_add(batch.sample_count(), Relaxed);
+        StatusCode::NO_CONTENT
+    };
+    let address = serve_on_loopback(Router::new().fallback(receive)).await;
+    let endpoint = Endpoint::parse(&address, "").unwrap();
+    let node = start_single_node(|options| options.remote_write = Some((endpoint, 1 << 20))).await;
+
+    let line = |id| {
+        format!(
+            "orders{{id=\"{id}\",state=\"{}\"}} 1\n",
+            if id % 50 == 7 { "late" } else { "ok" }
+        )
+    };
+    assert_eq!(
+        node.remote_write(&String::from_iter((0..200).map(line)), now_ms())
+            .await
+            .0,
+        204
+    );
+
+    let forwarding = eventually_value_async(
+        async || node.status().await["remote_write"].take(),
+        |forwarding| forwarding["queued_bytes"] == 0,
+    )
+    .await;
+    assert_eq!(
+        (accepted.load(Relaxed), &forwarding["rejected_requests"]),
+        (196, &json!(4))
     );
 }
 

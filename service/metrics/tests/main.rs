@@ -3,5 +3,7 @@
 mod cluster;
 mod harness;
 mod ingest;
+mod memory;
+mod prometheus_file;
 mod queries;
 mod scrape;

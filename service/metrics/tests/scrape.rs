@@ -23,18 +23,19 @@ fn spawn_scraping(
     let options = ScrapeOptions {
         interval: Duration::from_millis(300),
         targets,
+        page_bytes_max: 16 << 20,
         ..ScrapeOptions::default()
     };
     tokio::spawn(node.metrics.clone().run_scraping(options, Arc::default()))
 }
 
-async fn active_targets(node: &TestNode) -> Vec<Value> {
+pub async fn active_targets(node: &TestNode) -> Vec<Value> {
     serde_json::from_value(node.get("/api/v1/targets", &[]).await.1["data"]["activeTargets"].take())
         .unwrap()
 }
 
 #[track_caller]
-fn wait_for_targets(
+pub fn wait_for_targets(
     node: &TestNode,
     is_done: impl Fn(&[Value]) -> bool,
 ) -> impl Future<Output = Vec<Value>> {
@@ -135,4 +136,38 @@ async fn nodes_share_the_targets_and_take_over_those_of_a_failed_node() {
 
     network.0.lock().remove("b");
     wait_for_targets(&first, |all| all.len() == 40).await;
+}
+
+#[tokio::test]
+async fn pages_of_one_job_and_address_get_their_own_series() {
+    let probe = async |uri: axum::http::Uri, headers: HeaderMap| {
+        assert_eq!(headers["authorization"], "Basic bWU6cEBzcw==");
+        format!(
+            "probe_success {}",
+            u8::from(uri.query() == Some("site=shop"))
+        )
+    };
+    let address = serve_on_loopback(Router::new().fallback(probe)).await;
+    let target = |site| {
+        StaticTarget::parse(
+            &format!("probe=http://me:p%40ss@{address}/?site={site}"),
+            "",
+        )
+        .unwrap()
+    };
+    let options = ScrapeOptions {
+        interval: Duration::from_millis(300),
+        targets: vec![target("payments"), target("shop")],
+        page_bytes_max: 1 << 20,
+        ..ScrapeOptions::default()
+    };
+
+    let node = start_single_node(|_| {}).await;
+    tokio::spawn(node.metrics.clone().run_scraping(options, Arc::default()));
+
+    node.wait_for_values("probe_success", &[0.0, 1.0]).await;
+    assert_eq!(
+        active_targets(&node).await[1]["labels"]["instance"],
+        format!("{address}/?site=shop")
+    );
 }

@@ -31,7 +31,10 @@ pub use local_registry::{
     LocalRegistry, NacosPeer, NacosPush, OwnInstance, RegisteredInstance, RegistryService,
 };
 pub use node::{Node, ServiceLog, Storage};
-pub use notifier::{Alarm, Notifier};
+pub use notifier::{
+    Alarm, DELIVERY_BACKOFF, DELIVERY_PERIOD, DeliveryError, Email, MailService, Notifier,
+    deliver_with_retries,
+};
 pub use own_traces::{AttributeValue, FinishedSpan, OwnTraces};
 pub use port::{
     AuditHook, ChangeFailed, Listeners, PathRewrite, PortKind, TlsSupport, WithoutMajority,

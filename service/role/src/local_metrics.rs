@@ -4,11 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use diwan_core_net::admission::TelemetryMemoryError;
 use diwan_wire_otlp::Encoding;
 use diwan_wire_otlp::metrics::ExportMetricsServiceResponse;
 use diwan_wire_samples::{Batch, Drops};
 
-use crate::{Notifier, Task};
+use crate::{MailService, Notifier, Task};
 
 /// Returns the node's own metrics in the OpenMetrics format, or `None` while it shuts down.
 pub type OwnMetrics = Box<dyn Fn() -> Task<'static, Option<String>> + Send + Sync>;
@@ -23,6 +24,15 @@ pub enum SamplesError {
     /// The sender should retry.
     #[error("{0}")]
     Unavailable(String),
+}
+
+impl From<TelemetryMemoryError> for SamplesError {
+    fn from(error: TelemetryMemoryError) -> Self {
+        match error {
+            TelemetryMemoryError::TooLarge { .. } => Self::TooLarge(error.to_string()),
+            TelemetryMemoryError::Busy => Self::Unavailable(error.to_string()),
+        }
+    }
 }
 
 /// A running metrics store.
@@ -50,6 +60,8 @@ pub struct LocalMetrics {
     pub notifier: OnceLock<Arc<dyn Notifier>>,
     /// It is set before any role starts.
     pub own: OnceLock<OwnMetrics>,
+    /// It is set before any role starts, if the scheduler is on and has a mail server.
+    pub mailer: OnceLock<Arc<dyn MailService>>,
 }
 
 impl LocalMetrics {

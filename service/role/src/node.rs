@@ -114,6 +114,8 @@ pub struct Node {
     pub name: String,
     /// The host part of `name`.
     pub host: String,
+    /// The URL of the console, with a slash at its end.
+    pub console_url: String,
     pub data: PathBuf,
     /// Size of a segment of the write-ahead log, in bytes.
     pub segment_bytes: u32,

@@ -2,7 +2,10 @@
 
 use std::net::SocketAddr;
 
-use diwan_core_http::client::Origin;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use diwan_core_http::client::{Origin, Proxy};
+use http::header::AUTHORIZATION;
 use http::request::Builder;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
@@ -21,7 +24,7 @@ pub enum EndpointError {
 }
 
 /// A remote HTTP endpoint. Its `Debug` output omits the values of its headers.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Endpoint {
     pub origin: Origin,
     /// The path, with its query if it has one.
@@ -29,15 +32,40 @@ pub struct Endpoint {
     headers: HeaderMap,
 }
 
+/// Returns the value of `Authorization` for a user and a password.
+pub fn basic_authorization(user: &[u8], password: &[u8]) -> String {
+    format!("Basic {}", STANDARD.encode([user, b":", password].concat()))
+}
+
+/// Returns a URL without its `USER:PASSWORD@`, and the value of `Authorization` for that part.
+fn split_credentials(url: &str) -> (String, Option<String>) {
+    let start = url.find("://").map_or(0, |index| index + "://".len());
+    let (scheme, rest) = url.split_at(start);
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let Some((credentials, _)) = authority.rsplit_once('@') else {
+        return (url.to_owned(), None);
+    };
+
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let decode = |text| Vec::from_iter(percent_encoding::percent_decode_str(text));
+    let authorization = basic_authorization(&decode(user), &decode(password));
+    (
+        format!("{scheme}{}", &rest[credentials.len() + 1..]),
+        Some(authorization),
+    )
+}
+
 impl Endpoint {
     /// Parses a URL, and headers such as `Authorization: Bearer TOKEN` with one on each line.
+    /// Without that header, a `USER:PASSWORD@` in the URL is sent as basic authentication.
     ///
     /// # Errors
     ///
     /// The URL or a header is invalid. The error does not quote the value of a header.
     pub fn parse(url: &str, header_lines: &str) -> Result<Self, EndpointError> {
+        let (url, authorization) = split_credentials(url);
         let (origin, path) =
-            Origin::parse(url).map_err(|error| EndpointError::Url(error.to_string()))?;
+            Origin::parse(&url).map_err(|error| EndpointError::Url(error.to_string()))?;
 
         let mut headers = HeaderMap::new();
         let lines = (1..).zip(header_lines.trim_start_matches('\u{feff}').lines());
@@ -52,11 +80,44 @@ impl Endpoint {
             headers.append(name, value);
         }
 
+        if let Some(Ok(mut value)) = authorization.map(HeaderValue::try_from) {
+            value.set_sensitive(true);
+            headers.entry(AUTHORIZATION).or_insert(value);
+        }
+
         Ok(Self {
             origin,
             path,
             headers,
         })
+    }
+
+    /// Parses the URL of an HTTP proxy.
+    ///
+    /// # Errors
+    ///
+    /// The URL is invalid, or starts with `https://`.
+    pub fn parse_proxy(url: &str) -> Result<Proxy, EndpointError> {
+        let mut endpoint = Self::parse(url, "")?;
+        if endpoint.origin.is_tls() {
+            return Err(EndpointError::Url(
+                "the URL of a proxy must begin with http://".to_owned(),
+            ));
+        }
+        Ok(Proxy {
+            address: endpoint.origin.address().to_owned(),
+            authorization: endpoint.headers.remove(AUTHORIZATION),
+        })
+    }
+
+    /// Returns the URL, without credentials.
+    pub fn url(&self) -> String {
+        let scheme = if self.origin.is_tls() {
+            "https"
+        } else {
+            "http"
+        };
+        format!("{scheme}://{}{}", self.origin.address(), self.path)
     }
 
     /// Checks that the endpoint is not the port that the node itself listens on, because requests

@@ -1,5 +1,6 @@
 //! Delivers a queue's records in order, and retries them as the protocol specifies.
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,6 +23,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// Maximum wait that a `Retry-After` header can cause.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
+/// Maximum number of divisions of one rejected request. It bounds the delay that a target causes if
+/// it rejects everything.
+const SPLITS_MAX: usize = 1_000;
 
 /// The rules of the protocol in which records are delivered.
 #[derive(Debug)]
@@ -35,6 +39,30 @@ pub struct Protocol {
     pub body: fn(&[Vec<u8>]) -> Vec<u8>,
     /// Returns true if a request must be repeated after this status. Otherwise it is dropped.
     pub is_retried: fn(StatusCode) -> bool,
+    /// Divides the records of a request whose content was rejected, so that one invalid item does
+    /// not lose the others. It returns no parts if they cannot be divided further.
+    pub split: fn(Records) -> Vec<Records>,
+}
+
+/// The records of one request.
+pub type Records = Vec<Vec<u8>>;
+
+/// A [`Protocol::split`] for records that are not decoded.
+pub fn split_between_records(mut records: Records) -> Vec<Records> {
+    if records.len() < 2 {
+        return Vec::new();
+    }
+    let second_half = records.split_off(records.len() / 2);
+    vec![records, second_half]
+}
+
+/// The result of one request.
+enum Attempt {
+    Delivered,
+    /// The request must be repeated, after at least this time.
+    Retry(Duration),
+    /// The target will never accept the request. The string describes its response.
+    Rejected(StatusCode, String),
 }
 
 /// The state of a forwarder, and its counters since the start.
@@ -178,45 +206,115 @@ impl Forwarder {
         status.error = error;
     }
 
-    /// Sends one request. If it must be repeated, the error is the minimum wait.
-    async fn send_request(
+    /// Sends one request, and records its result unless it was rejected.
+    async fn send_request(&self, client: &Client, endpoint: &Endpoint, body: Bytes) -> Attempt {
+        let headers = self.0.protocol.headers.iter();
+        let request = headers.fold(endpoint.request(Method::POST), |request, (name, value)| {
+            request.header(*name, *value)
+        });
+
+        let address = endpoint.origin.address();
+        let retry = |error: String, delay: Duration| {
+            self.record_result(Some(error), |status| &mut status.retried_requests);
+            Attempt::Retry(delay)
+        };
+        let response = match client.send(&endpoint.origin, request, body, LIMITS).await {
+            Ok(response) => response,
+            Err(error) => return retry(format!("{address}: {error}"), Duration::ZERO),
+        };
+
+        let status = response.status();
+        if status.is_success() {
+            self.record_result(None, |status| &mut status.delivered_requests);
+            return Attempt::Delivered;
+        }
+
+        let text = format!("{:.200}", String::from_utf8_lossy(response.body()).trim());
+        let error = format!("{address}: {status}: {text:?}");
+        if (self.0.protocol.is_retried)(status) {
+            return retry(
+                error,
+                parse_retry_after(response.headers()).unwrap_or_default(),
+            );
+        }
+        Attempt::Rejected(status, error)
+    }
+
+    /// Repeats a request until the target accepts it or rejects it for good.
+    async fn send_until_settled(
         &self,
         client: &Client,
         endpoint: &Endpoint,
         body: Bytes,
-    ) -> Result<(), Duration> {
-        let headers = self.0.protocol.headers.iter();
-        let request = headers.fold(endpoint.request(Method::POST), |target, (name, value)| {
-            target.header(*name, *value)
-        });
+    ) -> Attempt {
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+        loop {
+            let delay_min = match self.send_request(client, endpoint, body.clone()).await {
+                Attempt::Retry(delay_min) => delay_min,
+                settled => return settled,
+            };
 
-        let address = endpoint.origin.address();
-        let response = client
-            .send(&endpoint.origin, request, body, LIMITS)
-            .await
-            .map_err(|error| {
-                self.record_result(Some(format!("{address}: {error}")), |target| {
-                    &mut target.retried_requests
-                });
-                Duration::ZERO
-            })?;
+            // The jitter keeps the nodes of a cluster from retrying at the same moment.
+            let jitter = 0.5 + (diwan_core_random::random() % 500) as f64 / 1e3;
+            tokio::time::sleep(delay_min.max(backoff.next_delay().mul_f64(jitter))).await;
+        }
+    }
 
-        let status = response.status();
-        let text = String::from_utf8_lossy(response.body());
-        let error = Some(format!(
-            "{address}: {status}: {:?}",
-            format!("{:.200}", text.trim())
-        ));
+    /// Delivers consecutive records, except for the parts that the target rejects by themselves.
+    async fn deliver_records(
+        &self,
+        client: &Client,
+        endpoint: &Endpoint,
+        records: Records,
+    ) -> io::Result<()> {
+        let protocol = self.0.protocol;
+        // Large parts are sent before small ones, which saves the most within `SPLITS_MAX`.
+        let mut parts = VecDeque::from([records]);
+        let mut splits = 0;
 
-        if status.is_success() {
-            self.record_result(None, |target| &mut target.delivered_requests);
-        } else if (self.0.protocol.is_retried)(status) {
-            self.record_result(error, |target| &mut target.retried_requests);
-            return Err(parse_retry_after(response.headers()).unwrap_or_default());
-        } else {
-            self.record_result(error, |target| &mut target.rejected_requests);
+        while let Some(part) = parts.pop_front() {
+            let (body, part) = spawn_blocking(move || ((protocol.body)(&part), part)).await?;
+            let attempt = self.send_until_settled(client, endpoint, body.into()).await;
+            let Attempt::Rejected(status, error) = attempt else {
+                continue;
+            };
+
+            // Other statuses, such as 401, concern the request and not its content.
+            let is_about_content = matches!(status.as_u16(), 400 | 409 | 413 | 422);
+            let smaller_parts = if is_about_content && splits < SPLITS_MAX {
+                splits += 1;
+                spawn_blocking(move || (protocol.split)(part)).await?
+            } else {
+                Vec::new()
+            };
+
+            if smaller_parts.is_empty() {
+                self.record_result(Some(error), |status| &mut status.rejected_requests);
+            }
+            parts.extend(smaller_parts);
         }
         Ok(())
+    }
+
+    /// Delivers the oldest records of the queue, or waits until there are any.
+    async fn deliver_oldest(&self, client: &Client, endpoint: &Endpoint) -> io::Result<()> {
+        let shared = self.0.clone();
+        let peek = move || {
+            let mut queue = shared.queue.lock();
+            let oldest = queue.peek(shared.protocol.request_bytes);
+            shared.status.lock().queued_bytes = queue.undelivered_bytes();
+            oldest
+        };
+        let (records, end) = spawn_blocking(peek).await??;
+        if records.is_empty() {
+            self.0.pushed.notified().await;
+            return Ok(());
+        }
+
+        self.deliver_records(client, endpoint, records).await?;
+
+        let shared = self.0.clone();
+        Ok(spawn_blocking(move || shared.queue.lock().mark_delivered(end)).await?)
     }
 
     async fn deliver_queue(self, endpoint: Endpoint) {
@@ -224,49 +322,13 @@ impl Forwarder {
             idle_timeout: Duration::from_secs(30),
             needs_keep_alive_header: false,
         });
-        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-        let mut delivered = None;
 
         loop {
-            let shared = self.0.clone();
-            let end = delivered.take();
-            let next_request = spawn_blocking(move || {
-                let mut queue = shared.queue.lock();
-                end.into_iter().for_each(|end| queue.mark_delivered(end));
-                let (records, end) = queue.peek(shared.protocol.request_bytes)?;
-                shared.status.lock().queued_bytes = queue.undelivered_bytes();
-                drop(queue);
-                io::Result::Ok(
-                    (!records.is_empty()).then(|| ((shared.protocol.body)(&records), end)),
-                )
-            });
-
-            let delay = match next_request.await.map_err(io::Error::other).flatten() {
-                Ok(None) => {
-                    self.0.pushed.notified().await;
-                    continue;
-                }
-                Ok(Some((body, end))) => {
-                    match self.send_request(&client, &endpoint, body.into()).await {
-                        Ok(()) => {
-                            backoff.reset();
-                            delivered = Some(end);
-                            continue;
-                        }
-                        Err(delay) => delay,
-                    }
-                }
-                Err(error) => {
-                    self.record_result(Some(format!("cannot read the buffer: {error}")), |it| {
-                        &mut it.retried_requests
-                    });
-                    BACKOFF_MAX
-                }
-            };
-
-            // The jitter keeps the nodes of a cluster from retrying at the same moment.
-            let jitter = 0.5 + (diwan_core_random::random() % 500) as f64 / 1e3;
-            tokio::time::sleep(delay.max(backoff.next_delay().mul_f64(jitter))).await;
+            if let Err(error) = self.deliver_oldest(&client, &endpoint).await {
+                let error = format!("cannot read the buffer: {error}");
+                self.record_result(Some(error), |status| &mut status.retried_requests);
+                tokio::time::sleep(BACKOFF_MAX).await;
+            }
         }
     }
 }

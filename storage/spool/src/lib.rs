@@ -9,7 +9,7 @@ mod queue;
 mod record;
 mod tracking;
 
-pub use endpoint::{Endpoint, EndpointError};
-pub use forwarder::{Forwarder, Protocol, Status};
+pub use endpoint::{Endpoint, EndpointError, basic_authorization};
+pub use forwarder::{Forwarder, Protocol, Records, Status, split_between_records};
 pub use record::{RecordReader, RecordWriter, is_corruption};
 pub use tracking::{quarantine_file, record_losses, remove_tracked, track_files};

@@ -16,6 +16,7 @@ static LINES: Protocol = Protocol {
     request_bytes: 1_000,
     body: |records| records.concat(),
     is_retried: |status| status.is_server_error(),
+    split: diwan_storage_spool::split_between_records,
 };
 
 /// A server that responds with the queued statuses and then with 200, and keeps what it accepts.

@@ -113,8 +113,8 @@ impl BlockWriter {
         }
     }
 
-    /// Writes the index, and makes the block durable under `path`.
-    pub(crate) fn finish(mut self, path: &Path, (first_ms, last_ms): (i64, i64)) -> io::Result<()> {
+    /// Writes the index, which completes the temporary file, and syncs it.
+    pub(crate) fn write_index(&mut self, (first_ms, last_ms): (i64, i64)) -> io::Result<()> {
         self.finish_page()?;
 
         let mut contents = Vec::new();
@@ -151,6 +151,11 @@ impl BlockWriter {
         self.write_section(footer.map(u64::to_le_bytes).as_flattened())?;
 
         self.file.flush()?;
+        self.file.get_ref().sync_data()
+    }
+
+    /// Makes the complete block durable under `path`.
+    pub(crate) fn install(self, path: &Path) -> io::Result<()> {
         diwan_core_directories::replace_durably(self.file.get_ref(), &self.temporary, path)
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use diwan_core_promql::Matcher;
-use diwan_wire_samples::Sample;
+use diwan_wire_samples::{Sample, key};
 
 /// The series and the times that a query reads.
 #[derive(Clone, Debug)]
@@ -21,6 +21,12 @@ impl Selection {
             range_ms,
             after: String::new(),
         }
+    }
+
+    /// Returns whether the series with this key satisfies all matchers.
+    pub(crate) fn matches(&self, key: &str) -> bool {
+        let accepts = |matcher: &Matcher| matcher.matches(key::label(key, matcher.name()));
+        self.matchers.iter().all(accepts)
     }
 
     pub(crate) fn overlaps(&self, first_ms: i64, last_ms: i64) -> bool {

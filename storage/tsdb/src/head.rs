@@ -12,6 +12,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::chunk::ChunkEncoder;
 use crate::index::{self, Postings};
+use crate::series_limits::SeriesCounts;
 use crate::{Cursor, Selection};
 
 /// Maximum number of exemplars in a head. A further one replaces the oldest.
@@ -29,6 +30,8 @@ pub(crate) struct HeadSeries {
 pub(crate) struct Head {
     /// The time of the first append.
     pub(crate) started_ms: Option<i64>,
+    /// The time of the last append.
+    pub(crate) appended_ms: i64,
     /// The series, by ID. Each has at least one sample.
     pub(crate) series: Vec<HeadSeries>,
     ids: HashTable<u32>,
@@ -38,7 +41,7 @@ pub(crate) struct Head {
     /// The hash of the labels of each series' last exemplar. Targets repeat it in every scrape.
     last_exemplars: HashMap<u32, u64>,
     pub(crate) sample_count: u64,
-    pub(crate) key_bytes: usize,
+    pub(crate) counts: SeriesCounts,
     /// The times of the oldest and the newest sample.
     pub(crate) range_ms: Option<(i64, i64)>,
 }
@@ -60,7 +63,7 @@ impl Head {
     pub(crate) fn create_series(&mut self, key: Arc<str>) -> u32 {
         let id = self.series.len() as u32;
         self.postings.add(&key, id);
-        self.key_bytes += key.len();
+        self.counts.add_series(&key);
         self.series.push(HeadSeries {
             key,
             ..HeadSeries::default()

@@ -35,17 +35,13 @@ impl Postings {
 
     /// Returns the series that have the label of `matcher` with a value that is `should_match`.
     pub(crate) fn find_series(&self, matcher: &Matcher, should_match: bool) -> Vec<u32> {
-        if (matcher.operator() == Operator::Equal) == should_match && is_exact(matcher) {
+        if (matcher.operator() == Operator::Equal) == should_match && matcher.is_exact() {
             return self.get(matcher.name(), matcher.value()).to_vec();
         }
         let values = self.0.get(matcher.name()).into_iter().flatten();
         let matching = values.filter(|(value, _)| matcher.matches(value) == should_match);
         matching.flat_map(|(_, ids)| ids).copied().collect()
     }
-}
-
-fn is_exact(matcher: &Matcher) -> bool {
-    matches!(matcher.operator(), Operator::Equal | Operator::NotEqual)
 }
 
 /// Returns the ascending IDs of the series that satisfy all matchers, among `count` series. `find`
@@ -62,7 +58,7 @@ pub(crate) fn select_series(
             .iter()
             .map(|matcher| (!matcher.matches(""), matcher)),
     );
-    ordered.sort_by_key(|(is_required, matcher)| (!is_required, !is_exact(matcher)));
+    ordered.sort_by_key(|(is_required, matcher)| (!is_required, !matcher.is_exact()));
 
     let mut selected: Option<Vec<u32>> = None;
     for (is_required, matcher) in ordered {

@@ -12,7 +12,7 @@ use crate::chunk::ChunkEncoder;
 use crate::directory::{block_path, wal_path};
 use crate::head::SharedHead;
 use crate::store::StoreState;
-use crate::{Cursor, MergedCursor, Selection};
+use crate::{Cursor, MergedCursor, Selection, StoreError};
 
 /// Number of consecutive blocks that are merged into one.
 const BLOCKS_PER_MERGE: usize = 12;
@@ -36,6 +36,8 @@ impl StoreState {
     pub(crate) fn run_maintenance(&self, times: &Receiver<i64>) {
         let mut was_failing = false;
         for now_ms in times {
+            let _changes = self.block_changes.lock();
+
             // Deletion comes first, because it can free the space that a new block needs.
             let result = self
                 .delete_expired_blocks(now_ms)
@@ -51,12 +53,13 @@ impl StoreState {
 
     fn finish_block(
         &self,
-        writer: BlockWriter,
+        mut writer: BlockWriter,
         heads: RangeInclusive<u64>,
         range_ms: (i64, i64),
     ) -> io::Result<Arc<Block>> {
         let path = block_path(&self.options.directory, &heads);
-        writer.finish(&path, range_ms)?;
+        writer.write_index(range_ms)?;
+        writer.install(&path)?;
         self.counters.blocks_written.fetch_add(1, Relaxed);
         Block::open(&path, heads).map(Arc::new)
     }
@@ -94,27 +97,42 @@ impl StoreState {
         }
     }
 
-    fn delete_expired_blocks(&self, now_ms: i64) -> io::Result<()> {
-        let mut parts = self.lock_storage();
-        let mut bytes = self.wal_bytes.load(Relaxed)
-            + parts.blocks.iter().map(|stored| stored.bytes).sum::<u64>();
+    /// Writes the series and exemplars of `blocks` whose keys are wanted. It fails if one of them
+    /// cannot be read, because the copy would hide the loss.
+    pub(crate) fn copy_series(
+        &self,
+        blocks: &[Arc<Block>],
+        is_wanted: &dyn Fn(&str) -> bool,
+        writer: &mut BlockWriter,
+    ) -> io::Result<()> {
+        let mut sources = Vec::<Box<dyn Cursor>>::new();
+        for block in blocks.iter().map(StoreState::open_block) {
+            let copied = block.for_each_exemplar(&mut |key, exemplar| {
+                if is_wanted(key) {
+                    writer.add_exemplar(key, exemplar);
+                }
+            });
+            copied.map_err(|error| io::Error::other(block.block.report_read_error(&error)))?;
+            sources.push(Box::new(block.select(&select_everything())));
+        }
 
-        let is_expired = |block: &mut Arc<Block>| {
-            let is_expired =
-                bytes > self.options.bytes_max || block.last_ms < now_ms - self.options.keep_ms;
-            bytes -= if is_expired { block.bytes } else { 0 };
-            is_expired
-        };
+        let mut series = MergedCursor::new(sources);
+        let mut samples = Vec::new();
+        while let Some(key) = series.key() {
+            if self.is_stopping.load(Relaxed) {
+                return Err(io::Error::other(StoreError::Stopped));
+            }
+            if is_wanted(key) {
+                samples.clear();
+                series.read(&mut samples);
+                let key = series.key().unwrap_or_default();
+                writer.add_series(key, ChunkEncoder::from_samples(&samples).chunk())?;
+            }
+            series.advance();
+        }
 
-        let expired = Vec::from_iter(parts.blocks.extract_if(.., is_expired));
-        drop(parts);
-
-        self.counters
-            .blocks_expired
-            .fetch_add(expired.len() as u64, Relaxed);
-        expired
-            .iter()
-            .try_for_each(|block| diwan_storage_spool::remove_tracked(&block.path))
+        let warning = series.warnings().pop();
+        warning.map_or(Ok(()), |warning| Err(io::Error::other(warning)))
     }
 
     fn merge_small_blocks(&self) -> io::Result<()> {
@@ -134,31 +152,9 @@ impl StoreState {
         let heads = *blocks[0].heads.start()..=*blocks[BLOCKS_PER_MERGE - 1].heads.end();
         let mut writer = BlockWriter::create(&block_path(&self.options.directory, &heads))?;
 
-        let mut sources = Vec::<Box<dyn Cursor>>::new();
-        for block in blocks.iter().map(StoreState::open_block) {
-            let copied =
-                block.for_each_exemplar(&mut |key, exemplar| writer.add_exemplar(key, exemplar));
-            copied.map_err(|error| io::Error::other(block.block.report_read_error(&error)))?;
-            sources.push(Box::new(block.select(&select_everything())));
-        }
-
-        let mut series = MergedCursor::new(sources);
-        let mut samples = Vec::new();
-        while series.key().is_some() {
-            if self.is_stopping.load(Relaxed) {
-                return Ok(());
-            }
-            samples.clear();
-            series.read(&mut samples);
-            writer.add_series(
-                series.key().unwrap_or_default(),
-                ChunkEncoder::from_samples(&samples).chunk(),
-            )?;
-            series.advance();
-        }
-
-        if let Some(warning) = series.warnings().pop() {
-            return Err(io::Error::other(warning));
+        match self.copy_series(blocks, &|_| true, &mut writer) {
+            Err(_) if self.is_stopping.load(Relaxed) => return Ok(()),
+            copied => copied?,
         }
 
         let merged = self.finish_block(writer, heads, time_range(blocks))?;

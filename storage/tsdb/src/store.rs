@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
 use diwan_storage_spool::RecordWriter;
-use diwan_wire_samples::{Batch, DropReason, Drops, Exemplar, METRIC_NAME, key};
+use diwan_wire_samples::{Batch, DropReason, Drops, Exemplar, Sample, key};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::block::{Block, OpenBlock};
 use crate::directory::{self, wal_path};
 use crate::head::SharedHead;
-use crate::writer::{AppendRequest, SampleWriter};
+use crate::writer::{AppendRequest, SampleWriter, WriterRequest};
 use crate::{Cursor, MergedCursor, Selection, wal};
 
 /// Maximum memory of the batches that wait for the writer.
@@ -34,7 +34,11 @@ pub struct Options {
     pub bytes_max: u64,
     /// Maximum number of series in the head.
     pub series_max: usize,
+    pub series_per_job_max: usize,
+    /// Maximum number of series that have the same job and the same metric name.
     pub series_per_metric_max: usize,
+    /// Maximum memory of the series in the head, and separately of their samples.
+    pub head_bytes_max: usize,
 }
 
 /// The reason why a whole batch was rejected. The sender should retry it.
@@ -95,6 +99,8 @@ pub(crate) struct StoreState {
     pub(crate) wal_bytes: AtomicU64,
     pub(crate) queued_bytes: AtomicUsize,
     pub(crate) is_stopping: AtomicBool,
+    /// Is held while blocks are written or deleted.
+    pub(crate) block_changes: Mutex<()>,
 }
 
 impl StoreState {
@@ -130,11 +136,70 @@ impl StoreState {
     }
 }
 
+/// The state of a store at its start.
+struct RecoveredStore {
+    parts: SampleStorage,
+    head_number: u64,
+    wal: RecordWriter,
+    /// Number of corrupt files and log records.
+    corrupt: u64,
+}
+
+/// Opens the blocks, and replays each log into a head. Appends continue in the newest log.
+fn recover_store(directory: &Path) -> io::Result<RecoveredStore> {
+    let listing = directory::recover_files(directory)?;
+    let mut parts = SampleStorage {
+        blocks: listing.blocks,
+        ..SampleStorage::default()
+    };
+    let mut corrupt = listing.corrupt;
+
+    let mut last_log = None;
+    for number in listing.logs {
+        let head = SharedHead::default();
+        let path = wal_path(directory, number);
+        let (log, lost_records) = match wal::replay_log(&path, &mut head.write()) {
+            Err(error) if diwan_storage_spool::is_corruption(&error) => {
+                diwan_storage_spool::quarantine_file(&path)?;
+                corrupt += 1;
+                continue;
+            }
+            replayed => replayed?,
+        };
+
+        if lost_records > 0 {
+            tracing::error!(path = %path.display(), lost_records, "the samples of corrupt log records are lost");
+        }
+        corrupt += lost_records;
+
+        if number == listing.last_head {
+            (parts.head, last_log) = (head, Some((number, log)));
+        } else {
+            parts.full_heads.push((number, head));
+        }
+    }
+
+    let (head_number, wal) = match last_log {
+        Some(log) => log,
+        None => (
+            listing.last_head + 1,
+            RecordWriter::open(&wal_path(directory, listing.last_head + 1), 0)?,
+        ),
+    };
+
+    Ok(RecoveredStore {
+        parts,
+        head_number,
+        wal,
+        corrupt,
+    })
+}
+
 /// A store. Its methods other than [`append`](Self::append) block. It is cheap to clone.
 #[derive(Clone)]
 pub struct Store {
-    shared: Arc<StoreState>,
-    queue: mpsc::Sender<Option<AppendRequest>>,
+    pub(crate) shared: Arc<StoreState>,
+    pub(crate) queue: mpsc::Sender<WriterRequest>,
     threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
 }
 
@@ -145,47 +210,18 @@ impl Store {
     ///
     /// A file cannot be read or written, or has a newer format. Corruption is not an error.
     pub fn open(options: Options, tap: Option<SampleTap>) -> io::Result<Self> {
-        let listing = directory::recover_files(&options.directory)?;
-        let mut parts = SampleStorage {
-            blocks: listing.blocks,
-            ..SampleStorage::default()
-        };
-        let mut corrupt = listing.corrupt;
-
-        let mut last_log = None;
-        for number in listing.logs {
-            let head = SharedHead::default();
-            let path = wal_path(&options.directory, number);
-            let (log, lost_records) = match wal::replay_log(&path, &mut head.write()) {
-                Err(error) if diwan_storage_spool::is_corruption(&error) => {
-                    diwan_storage_spool::quarantine_file(&path)?;
-                    corrupt += 1;
-                    continue;
-                }
-                replayed => replayed?,
-            };
-
-            if lost_records > 0 {
-                tracing::error!(path = %path.display(), lost_records, "the samples of corrupt log records are lost");
-            }
-            corrupt += lost_records;
-
-            if number == listing.last_head {
-                (parts.head, last_log) = (head, Some((number, log)));
-            } else {
-                parts.full_heads.push((number, head));
-            }
-        }
-
-        let (number, wal) = match last_log {
-            Some(log) => log,
-            None => (
-                listing.last_head + 1,
-                RecordWriter::open(&wal_path(&options.directory, listing.last_head + 1), 0)?,
-            ),
-        };
+        let RecoveredStore {
+            parts,
+            head_number,
+            wal,
+            corrupt,
+        } = recover_store(&options.directory)?;
 
         let head = parts.head.clone();
+        let replayed_until_ms = head
+            .read()
+            .range_ms
+            .map_or(i64::MIN, |(_, last_ms)| last_ms);
         let shared = Arc::new(StoreState {
             options,
             parts: Mutex::new(parts),
@@ -194,6 +230,7 @@ impl Store {
             wal_bytes: wal.bytes().into(),
             queued_bytes: AtomicUsize::new(0),
             is_stopping: AtomicBool::new(false),
+            block_changes: Mutex::default(),
         });
 
         let (queue, appends) = mpsc::channel();
@@ -201,13 +238,14 @@ impl Store {
         let writer = SampleWriter {
             shared: shared.clone(),
             head,
-            head_number: number,
+            head_number,
             wal,
             tap,
             maintenance,
             maintained_ms: 0,
             carried_samples: Default::default(),
             failure: None,
+            replayed_until_ms,
         };
 
         let maintenance_state = shared.clone();
@@ -241,7 +279,7 @@ impl Store {
         reserved.map_err(|_| StoreError::Busy)?;
 
         let (reply, result) = oneshot::channel();
-        let _ = self.queue.send(Some(AppendRequest {
+        let _ = self.queue.send(WriterRequest::Append(AppendRequest {
             batch,
             now_ms,
             reply,
@@ -264,6 +302,20 @@ impl Store {
                 .map(|source| Box::new(source.select(selection)) as _),
         );
         MergedCursor::new(sources)
+    }
+
+    /// Returns the newest sample of each selected series, by the key of the series.
+    pub fn last_samples(&self, selection: &Selection) -> Vec<(String, Sample)> {
+        let mut cursor = self.select(selection);
+        let mut last_samples = Vec::new();
+        let mut samples = Vec::new();
+        while let Some(key) = cursor.key().map(str::to_owned) {
+            samples.clear();
+            cursor.read(&mut samples);
+            last_samples.extend(samples.last().map(|sample| (key, *sample)));
+            cursor.advance();
+        }
+        last_samples
     }
 
     /// Returns the values of the label `name` among the selected series, or without a `name`, the
@@ -335,10 +387,7 @@ impl Store {
         let mut add = |key: &str, exemplar: &Exemplar| {
             if exemplars.len() < limit
                 && selection.range_ms.contains(&exemplar.sample.time_ms)
-                && selection
-                    .matchers
-                    .iter()
-                    .all(|matcher| matcher.matches(key::label(key, matcher.name())))
+                && selection.matches(key)
             {
                 exemplars.push((key.to_owned(), exemplar.clone()));
             }
@@ -397,22 +446,35 @@ impl Store {
         }
     }
 
-    /// Returns the `count` metrics with the most series in the head, and their numbers of series.
-    pub fn largest_metrics(&self, count: usize) -> Vec<(String, u64)> {
+    /// Returns the `count` values of a label that have the most series in the head, and their
+    /// numbers of series.
+    pub fn largest_values(&self, label: &str, count: usize) -> Vec<(String, u64)> {
         let head = self.shared.lock_storage().head.clone();
         let head = head.read();
-        let mut metrics = Vec::from_iter(head.postings.0.get(METRIC_NAME).into_iter().flatten());
-        metrics.sort_by_key(|(_, ids)| std::cmp::Reverse(ids.len()));
-        let largest = metrics.into_iter().take(count);
+        let mut values = Vec::from_iter(head.postings.0.get(label).into_iter().flatten());
+        values.sort_by_key(|(_, ids)| std::cmp::Reverse(ids.len()));
+        let largest = values.into_iter().take(count);
         largest
-            .map(|(name, ids)| (name.to_string(), ids.len() as u64))
+            .map(|(value, ids)| (value.to_string(), ids.len() as u64))
+            .collect()
+    }
+
+    /// Returns the `count` labels that have the most values in the head, and their numbers of values.
+    pub fn largest_labels(&self, count: usize) -> Vec<(String, u64)> {
+        let head = self.shared.lock_storage().head.clone();
+        let head = head.read();
+        let mut labels = Vec::from_iter(&head.postings.0);
+        labels.sort_by_key(|(_, values)| std::cmp::Reverse(values.len()));
+        let largest = labels.into_iter().take(count);
+        largest
+            .map(|(name, values)| (name.to_string(), values.len() as u64))
             .collect()
     }
 
     /// Finishes the pending work and stops the threads. Later appends fail.
     pub fn close(&self) {
         self.shared.is_stopping.store(true, Relaxed);
-        let _ = self.queue.send(None);
+        let _ = self.queue.send(WriterRequest::Stop);
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             let _ = thread.join();

@@ -72,6 +72,7 @@ fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
     let mut id = 0_i64;
     let mut time_ms = record.read_signed()?;
     head.started_ms.get_or_insert(time_ms);
+    head.appended_ms = time_ms;
 
     while !record.is_empty() {
         let tag = record.read_signed()?;

@@ -7,20 +7,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, SyncSender};
 
 use diwan_storage_spool::RecordWriter;
-use diwan_wire_samples::{Batch, DropReason, Drops, METRIC_NAME, Sample, Series, key};
+use diwan_wire_samples::{Batch, DropReason, Drops, Exemplar, Sample, Series, key};
 use foldhash::fast::RandomState;
 use tokio::sync::oneshot;
 
+use crate::deltas::accumulate_delta;
 use crate::directory::wal_path;
 use crate::head::{Head, SharedHead};
 use crate::store::StoreState;
 use crate::wal::RecordBuilder;
-use crate::{SampleTap, StoreError};
+use crate::{SampleTap, Selection, StoreError};
 
 /// Maximum distance by which a sample may be ahead of the node's clock, in milliseconds.
 pub const FUTURE_MS_MAX: i64 = 600_000;
 /// Age at which a head becomes a block, in milliseconds.
-const HEAD_AGE_MS_MAX: i64 = 2 * 3_600_000;
+pub(crate) const HEAD_AGE_MS_MAX: i64 = 2 * 3_600_000;
 /// Size of the log at which a head becomes a block.
 const WAL_BYTES_MAX: u64 = 256 << 20;
 /// Size of the log above which a shutdown writes a block, so that the next start is quick.
@@ -29,10 +30,20 @@ const SHUTDOWN_WAL_BYTES: u64 = 8 << 20;
 const CARRY_MS: i64 = 600_000;
 /// Interval of retention checks and of retries after a disk error, in milliseconds.
 const MAINTENANCE_INTERVAL_MS: u64 = 10_000;
-/// Average length of a key at which the limit on series is reached by their size.
-const KEY_BYTES_AVERAGE_MAX: usize = 512;
+/// Distance by which the time must go back to count as a correction of the clock, in milliseconds.
+const CLOCK_CORRECTION_MS_MIN: i64 = 30_000;
 /// Maximum number of appends that share one sync.
 const GROUP_MAX: usize = 256;
+const OUT_OF_ORDER_MESSAGE: &str =
+    "out of order sample: the series already has one at the same or a later time";
+
+/// A message to the writer's thread.
+pub(crate) enum WriterRequest {
+    Append(AppendRequest),
+    /// Starts a new head that has no memory of the selected series.
+    Forget(Selection, SyncSender<io::Result<()>>),
+    Stop,
+}
 
 pub(crate) struct AppendRequest {
     pub(crate) batch: Batch,
@@ -53,6 +64,9 @@ pub(crate) struct SampleWriter {
     /// A failed write or sync. The head then has samples that are not on disk, and a repeated
     /// request must not be acknowledged as their duplicate until the head has become a block.
     pub(crate) failure: Option<(u64, String)>,
+    /// The time of the newest sample that an earlier process has stored. Only its sender knows
+    /// whether a delta up to this time is a repetition.
+    pub(crate) replayed_until_ms: i64,
 }
 
 /// The output of the appends that share one sync.
@@ -64,34 +78,49 @@ struct SyncGroup {
 }
 
 impl SampleWriter {
-    /// Handles appends until it receives `None`.
-    pub(crate) fn run(mut self, queue: &Receiver<Option<AppendRequest>>) {
+    /// Handles requests until it receives [`WriterRequest::Stop`].
+    pub(crate) fn run(mut self, queue: &Receiver<WriterRequest>) {
         let mut is_stopping = false;
-        while !is_stopping && let Ok(Some(first)) = queue.recv() {
-            let queued = queue.try_iter().take(GROUP_MAX).map_while(|next| {
-                is_stopping = next.is_none();
-                next
-            });
-            let mut appends = Vec::from_iter([first].into_iter().chain(queued));
+        while !is_stopping && let Ok(first) = queue.recv() {
+            let mut appends = Vec::new();
+            for request in [first].into_iter().chain(queue.try_iter().take(GROUP_MAX)) {
+                match request {
+                    WriterRequest::Append(append) => appends.push(append),
+                    WriterRequest::Forget(selection, reply) => {
+                        let _ = reply.send(self.forget_series(&selection));
+                    }
+                    WriterRequest::Stop => is_stopping = true,
+                }
+            }
 
-            let bytes = appends.iter().map(|append| append.batch.bytes()).sum();
-            let result = self
-                .append_group(&mut appends)
-                .map_err(|error| error.to_string());
-            self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
-
-            for AppendRequest { batch, reply, .. } in appends {
-                let result = result
-                    .clone()
-                    .map(|()| batch.drops)
-                    .map_err(StoreError::Disk);
-                let _ = reply.send(result);
+            if !appends.is_empty() {
+                self.append_and_reply(appends);
             }
         }
 
         if self.wal.bytes() > SHUTDOWN_WAL_BYTES && self.rotate_head().is_ok() {
             let _ = self.maintenance.send(self.maintained_ms);
         }
+    }
+
+    fn append_and_reply(&mut self, mut appends: Vec<AppendRequest>) {
+        let bytes = appends.iter().map(|append| append.batch.bytes()).sum();
+        let result = self.append_group(&mut appends);
+        self.shared.queued_bytes.fetch_sub(bytes, Relaxed);
+
+        for AppendRequest { batch, reply, .. } in appends {
+            let _ = reply.send(match &result {
+                Ok(()) => Ok(batch.drops),
+                Err(error) => Err(StoreError::Disk(error.to_string())),
+            });
+        }
+    }
+
+    fn forget_series(&mut self, selection: &Selection) -> io::Result<()> {
+        self.rotate_head()?;
+        self.carried_samples
+            .retain(|key, _| !selection.matches(key));
+        Ok(())
     }
 
     /// Starts a new head, and passes the current one on to become a block.
@@ -120,23 +149,34 @@ impl SampleWriter {
 
     /// Rotates the head if that is due, and fails while the disk cannot take more samples.
     fn prepare_for_append(&mut self, now_ms: i64) -> io::Result<()> {
-        let age_ms = self
-            .head
-            .read()
-            .started_ms
-            .map_or(0, |started_ms| (now_ms - started_ms).abs());
+        let (started_ms, appended_ms) = {
+            let head = self.head.read();
+            (head.started_ms, head.appended_ms)
+        };
+        let age_ms = started_ms.map_or(0, |started_ms| (now_ms - started_ms).abs());
         if age_ms > CARRY_MS {
             self.carried_samples = HashMap::default();
         }
 
-        let wal_bytes_max = WAL_BYTES_MAX.min(self.shared.options.bytes_max / 8);
+        // The samples of a clock that was ahead would make all correct ones out of order.
+        let is_clock_corrected = now_ms + CLOCK_CORRECTION_MS_MIN < appended_ms;
+
+        let options = &self.shared.options;
+        let wal_bytes_max = WAL_BYTES_MAX
+            .min(options.bytes_max / 8)
+            .min(options.head_bytes_max as u64);
         let has_failed = self
             .failure
             .as_ref()
             .is_some_and(|(number, _)| *number == self.head_number);
         let is_due = age_ms >= HEAD_AGE_MS_MAX || self.wal.bytes() >= wal_bytes_max || has_failed;
         let is_behind = !self.shared.lock_storage().full_heads.is_empty();
-        let is_rotated = is_due && !is_behind && self.rotate_head().is_ok();
+        let is_rotated = (is_due && !is_behind || is_clock_corrected) && self.rotate_head().is_ok();
+        if is_clock_corrected {
+            self.carried_samples
+                .retain(|_, sample| sample.time_ms < now_ms);
+            self.replayed_until_ms = self.replayed_until_ms.min(now_ms);
+        }
 
         if is_rotated || now_ms.abs_diff(self.maintained_ms) >= MAINTENANCE_INTERVAL_MS {
             self.maintained_ms = now_ms;
@@ -170,6 +210,7 @@ impl SampleWriter {
             let mut drops = std::mem::take(&mut batch.drops);
             let mut likely_id = 0;
             head.started_ms.get_or_insert(*now_ms);
+            head.appended_ms = *now_ms;
             for series in batch.series() {
                 let id = head.find_series(series.key, likely_id);
                 likely_id = self
@@ -201,17 +242,43 @@ impl SampleWriter {
         })
     }
 
-    /// Returns the reason why the head cannot take a new series.
-    fn exceeded_limit(&self, head: &Head, key: &str) -> Option<&'static str> {
-        let options = &self.shared.options;
-        if head.series.len() >= options.series_max
-            || head.key_bytes >= options.series_max * KEY_BYTES_AVERAGE_MAX
-        {
-            return Some("the node has reached metrics.series_max");
+    /// Returns the reason why the store does not accept a sample at this time.
+    fn check_sample_time(&self, time_ms: i64, now_ms: i64) -> Option<(DropReason, &'static str)> {
+        if time_ms > now_ms + FUTURE_MS_MAX {
+            let message = "the sample is more than 10 minutes ahead of the node's clock";
+            return Some((DropReason::InFuture, message));
         }
-        let metric_series = head.postings.get(METRIC_NAME, key::label(key, METRIC_NAME));
-        (metric_series.len() >= options.series_per_metric_max)
-            .then_some("its metric has reached metrics.series_per_metric_max")
+        let is_too_old = time_ms < now_ms - self.shared.options.keep_ms;
+        is_too_old.then_some((
+            DropReason::TooOld,
+            "the sample is older than metrics.keep_hours",
+        ))
+    }
+
+    /// Returns the newest sample of a series. That of a delta series may be on another node.
+    fn last_sample(&self, head: &Head, id: Option<u32>, series: &Series<'_>) -> Option<Sample> {
+        let local = match id {
+            Some(id) => Some(head.series[id as usize].samples.last_sample()),
+            None => self.carried_samples.get(series.key).copied(),
+        };
+        let remote = series.delta.and_then(|delta| delta.previous);
+        remote
+            .into_iter()
+            .chain(local)
+            .max_by_key(|sample| sample.time_ms)
+    }
+
+    /// Returns whether a sample is a delta that no process or node has added before.
+    fn is_new_delta(&self, series: &Series<'_>, sample: Sample) -> bool {
+        series.delta.is_some_and(|delta| {
+            let is_on_other_node = delta
+                .previous
+                .is_some_and(|previous| previous.time_ms == sample.time_ms);
+            delta.is_new
+                && !sample.is_stale()
+                && sample.time_ms > self.replayed_until_ms
+                && !is_on_other_node
+        })
     }
 
     /// Adds the valid samples of a series. Returns its ID, if the head has the series afterwards.
@@ -223,11 +290,7 @@ impl SampleWriter {
         now_ms: i64,
         (group, drops): (&mut SyncGroup, &mut Drops),
     ) -> Option<u32> {
-        let mut last = match id {
-            Some(id) => Some(head.series[id as usize].samples.last_sample()),
-            None => self.carried_samples.get(series.key).copied(),
-        };
-
+        let mut last = self.last_sample(head, id, &series);
         let mut reject = |reason, message: &str| {
             drops.add(reason, 1, || {
                 format!("{}: {message}", key::describe(series.key))
@@ -239,71 +302,73 @@ impl SampleWriter {
         }
 
         for mut sample in series.samples.iter().copied() {
-            if sample.time_ms > now_ms + FUTURE_MS_MAX {
-                reject(
-                    DropReason::InFuture,
-                    "the sample is more than 10 minutes ahead of the node's clock",
-                );
+            if let Some((reason, message)) = self.check_sample_time(sample.time_ms, now_ms) {
+                reject(reason, message);
                 continue;
-            } else if sample.time_ms < now_ms - self.shared.options.keep_ms {
-                reject(
-                    DropReason::TooOld,
-                    "the sample is older than metrics.keep_hours",
-                );
-                continue;
-            } else if let Some(last) = last.filter(|last| sample.time_ms <= last.time_ms) {
+            }
+
+            // A sender repeats its request if the response was lost, which is not an error.
+            if let Some(last) = last.filter(|last| sample.time_ms <= last.time_ms)
+                && !self.is_new_delta(&series, sample)
+            {
                 let is_repeated = sample.time_ms == last.time_ms
-                    && (series.is_delta || sample.value.to_bits() == last.value.to_bits());
+                    && (series.delta.is_some() || sample.value.to_bits() == last.value.to_bits());
                 if !is_repeated {
-                    reject(
-                        DropReason::OutOfOrder,
-                        "out of order sample: the series already has one at the same or a later time",
-                    );
+                    reject(DropReason::OutOfOrder, OUT_OF_ORDER_MESSAGE);
                 }
                 continue;
             }
 
             if id.is_none() {
-                if let Some(message) = self.exceeded_limit(head, series.key) {
+                if let Some(message) = head.counts.exceeded_limit(series.key, &self.shared.options)
+                {
                     reject(DropReason::SeriesLimit, message);
                     continue;
                 }
+                // The key of the previous head is shared, to save memory while both exist.
                 let carried = self.carried_samples.remove_entry(series.key);
-                id = Some(
-                    head.create_series(carried.map_or_else(|| series.key.into(), |(key, _)| key)),
-                );
+                let key = carried.map_or_else(|| series.key.into(), |(key, _)| key);
+                id = Some(head.create_series(key));
                 group.record.add_series(id?, series.key);
             }
 
-            if series.is_delta && !sample.is_stale() {
-                sample.value += last
-                    .map(|previous| previous.value)
-                    .filter(|previous| previous.is_finite())
-                    .unwrap_or(0.0);
+            if let Some(delta) = series.delta.filter(|_| !sample.is_stale()) {
+                let totals = accumulate_delta(last, sample, delta);
+                if let Some(baseline) = totals.baseline {
+                    group.store_sample(head, id?, baseline);
+                }
+                sample = totals.total;
             }
-
-            head.push(id?, sample);
-            group.record.add_sample(id?, sample);
-            group.stored += 1;
-            group
-                .accepted
-                .iter_mut()
-                .for_each(|batch| batch.push(sample));
+            group.store_sample(head, id?, sample);
             last = Some(sample);
         }
 
         for exemplar in series.exemplars {
-            if head.push_exemplar(id?, exemplar) {
-                group.record.add_exemplar(id?, exemplar);
-                if let Some(accepted) = &mut group.accepted {
-                    accepted.push_exemplar(
-                        &mut Vec::from_iter(key::labels(&exemplar.labels)),
-                        exemplar.sample,
-                    );
-                }
-            }
+            group.store_exemplar(head, id?, exemplar);
+        }
+        id
+    }
+}
+
+impl SyncGroup {
+    fn store_sample(&mut self, head: &mut Head, id: u32, sample: Sample) {
+        head.push(id, sample);
+        self.record.add_sample(id, sample);
+        self.stored += 1;
+        if let Some(accepted) = &mut self.accepted {
+            accepted.push(sample);
+        }
+    }
+
+    fn store_exemplar(&mut self, head: &mut Head, id: u32, exemplar: &Exemplar) {
+        if !head.push_exemplar(id, exemplar) {
+            return;
         }
 
-        id
+        self.record.add_exemplar(id, exemplar);
+        if let Some(accepted) = &mut self.accepted {
+            let mut labels = Vec::from_iter(key::labels(&exemplar.labels));
+            accepted.push_exemplar(&mut labels, exemplar.sample);
+        }
     }
 }

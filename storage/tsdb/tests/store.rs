@@ -7,7 +7,7 @@ use diwan_core_promql::{Matcher, Operator, Query};
 use diwan_storage_tsdb::{Cursor as _, Options, Selection, Store, StoreError};
 use diwan_testkit::eventually_async;
 use diwan_wire_samples::exposition::{self, Scrape};
-use diwan_wire_samples::{Batch, DropReason, Drops, Sample, key};
+use diwan_wire_samples::{Batch, Delta, DropReason, Drops, Sample, key};
 
 const HOUR: i64 = 3_600_000;
 const START: i64 = 1_800_000_000_000;
@@ -18,7 +18,9 @@ fn test_options(directory: &Path) -> Options {
         keep_ms: 360 * HOUR,
         bytes_max: 1 << 30,
         series_max: 10_000,
+        series_per_job_max: usize::MAX,
         series_per_metric_max: 5_000,
+        head_bytes_max: 1 << 30,
     }
 }
 
@@ -352,7 +354,7 @@ async fn bad_samples_are_dropped_by_reason_and_the_rest_is_stored() {
     }
 
     assert_eq!(Vec::from_iter(tapped.try_iter()), [1, 0, 0, 0, 3, 0]);
-    assert_eq!(store.largest_metrics(1), [("x".to_owned(), 2)]);
+    assert_eq!(store.largest_values("__name__", 1), [("x".to_owned(), 2)]);
 
     // A new head accepts new series again, and still rejects what precedes the last sample of the old one.
     let drops = append_text(&store, &format!("c 1\na 1 {}", START - 1), START + 2 * HOUR).await;
@@ -362,13 +364,19 @@ async fn bad_samples_are_dropped_by_reason_and_the_rest_is_stored() {
 #[tokio::test]
 async fn old_blocks_are_deleted_by_age_and_by_size() {
     let directory = tempfile::tempdir().unwrap();
-    let store = open_store(directory.path());
-    fill_heads(&store, directory.path(), 5).await;
-    wait_for_maintenance(&store, START + 364 * HOUR, || store.size().samples == 900).await;
-    wait_for_maintenance(&store, START + 364 * HOUR, || store.size().blocks == 3).await;
+    let options = Options {
+        keep_ms: 6 * HOUR,
+        ..test_options(directory.path())
+    };
+    let store = Store::open(options, None).unwrap();
+
+    // The rounds are three hours apart, and the last one is still in the head.
+    fill_heads(&store, directory.path(), 6).await;
+    wait_for_maintenance(&store, START + 15 * HOUR, || store.size().blocks == 3).await;
+    assert_eq!(store.size().samples, 1_200);
     store.close();
 
-    let bytes_max = store.size().bytes * 5 / 6;
+    let bytes_max = store.size().bytes - 1;
     let store = Store::open(
         Options {
             bytes_max,
@@ -377,12 +385,12 @@ async fn old_blocks_are_deleted_by_age_and_by_size() {
         None,
     )
     .unwrap();
-    wait_for_maintenance(&store, START + 364 * HOUR, || store.size().blocks == 2).await;
+    wait_for_maintenance(&store, START + 15 * HOUR, || store.size().blocks < 3).await;
     assert!(
         read_series_values(&store, &select_all())
             .0
             .values()
-            .all(|values| *values == [3.0, 4.0])
+            .all(|values| *values == [3.0, 4.0, 5.0])
     );
 }
 
@@ -424,4 +432,132 @@ async fn nothing_is_acknowledged_while_the_log_cannot_be_written() {
         open_store(directory.path()).size().samples,
         acknowledged as u64 + 1
     );
+}
+
+#[tokio::test]
+async fn a_clock_that_was_ahead_deletes_nothing_and_blocks_no_later_sample() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open_store(directory.path());
+    fill_heads(&store, directory.path(), 3).await;
+
+    // The clock is a month ahead for long enough to end a head, and then an hour ahead.
+    let month_ahead = START + 720 * HOUR;
+    for (now_ms, blocks) in [(month_ahead, 3), (month_ahead + 2 * HOUR, 4)] {
+        append_text(&store, "a 1", now_ms).await;
+        wait_for_maintenance(&store, now_ms, || store.size().blocks == blocks).await;
+    }
+    for now_ms in [START + 8 * HOUR, START + 7 * HOUR] {
+        assert_eq!(append_text(&store, "a 1", now_ms).await.total(), 0);
+    }
+
+    store.close();
+    assert_eq!(open_store(directory.path()).size().samples, 904);
+}
+
+fn series_of_job(job: &str, metric: &str, count: usize) -> String {
+    String::from_iter((0..count).map(|id| format!("{metric}{{job=\"{job}\",id=\"{id}\"}} 1\n")))
+}
+
+#[tokio::test]
+async fn a_label_explosion_leaves_space_for_other_jobs() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = Options {
+        series_max: 1_000,
+        series_per_metric_max: 500,
+        ..test_options(directory.path())
+    };
+    let store = Store::open(options, None).unwrap();
+
+    for (job, metric, sent, dropped) in [
+        ("search", "requests", 600, 100),
+        ("search", "errors", 600, 300),
+        ("payments", "requests", 10, 0),
+        ("stock", "requests", 600, 448),
+        ("orders", "requests", 10, 0),
+    ] {
+        let drops = append_text(&store, &series_of_job(job, metric, sent), START).await;
+        assert!(
+            drops.total().abs_diff(dropped) <= dropped / 100,
+            "{job}: {drops:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn deleted_series_are_gone_from_blocks_and_head_and_free_their_limit() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = Options {
+        series_per_metric_max: 100,
+        ..test_options(directory.path())
+    };
+    let store = Store::open(options, None).unwrap();
+    fill_heads(&store, directory.path(), 3).await;
+    let now_ms = START + 6 * HOUR + 1;
+    assert_eq!(
+        append_text(&store, "m0{id=\"new\"} 7", now_ms)
+            .await
+            .total(),
+        1
+    );
+
+    // A query that has started before the deletion reads the old files to their end.
+    let mut earlier_query = store.select(&select_all());
+    let matchers = [Matcher::new("__name__", Operator::Equal, "m0").unwrap()];
+    assert_eq!(store.delete_series(&matchers).unwrap(), 100);
+    let mut samples = Vec::new();
+    earlier_query.read(&mut samples);
+    assert_eq!(samples.len(), 3);
+
+    assert_eq!(
+        append_text(&store, "m0{id=\"new\"} 7", now_ms)
+            .await
+            .total(),
+        0
+    );
+    store.close();
+
+    let store = open_store(directory.path());
+    let (mut series, warnings) = read_series_values(&store, &select_all());
+    assert_eq!(series.remove("m0{id=\"new\"}"), Some(vec![7.0]));
+    assert_eq!((series.len(), warnings.len()), (200, 0));
+    assert!(series.values().all(|values| *values == [0.0, 1.0, 2.0]));
+    assert_eq!(
+        store
+            .exemplars(&Selection::new(&matchers, 0..=i64::MAX), 9)
+            .0,
+        []
+    );
+}
+
+#[tokio::test]
+async fn each_delta_is_added_once_and_follows_a_baseline() {
+    let directory = tempfile::tempdir().unwrap();
+    let append_delta = async |store: &Store, (start_s, end_s): (i64, i64), value, is_new| {
+        let mut batch = Batch::default();
+        batch.start(&mut [("__name__", "a")]);
+        batch.set_delta(Some(Delta {
+            start_ms: Some(START + start_s * 1_000),
+            previous: None,
+            is_new,
+        }));
+        let time_ms = START + end_s * 1_000;
+        batch.push(Sample { time_ms, value });
+        store.append(batch, START + 600_000).await.unwrap();
+    };
+
+    let store = open_store(directory.path());
+    append_delta(&store, (0, 10), 5.0, true).await;
+    // A retry adds nothing, but a second sender with the same times does.
+    append_delta(&store, (0, 10), 5.0, false).await;
+    append_delta(&store, (0, 10), 2.0, true).await;
+    append_delta(&store, (10, 20), 1.0, true).await;
+    // After a pause, the total is repeated at the start of the delta.
+    append_delta(&store, (500, 510), 3.0, true).await;
+    store.close();
+
+    // A new process does not know the earlier requests, so it relies on the time of a retry.
+    let store = open_store(directory.path());
+    append_delta(&store, (500, 510), 3.0, true).await;
+    let (series, _) = read_series_values(&store, &select_all());
+    assert_eq!(series["a{}"], [0.0, 5.0, 7.0, 8.0, 8.0, 11.0]);
 }

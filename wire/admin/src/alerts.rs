@@ -161,6 +161,12 @@ pub struct ActiveAlert {
     pub fired_ms: Option<i64>,
     /// The time since which only `keep_firing_for` keeps the alert firing.
     pub keep_firing_since_ms: Option<i64>,
+    /// The expression of the alert's rule.
+    pub query: String,
+    /// The IDs of the active silences that match the alert.
+    pub silenced_by: Vec<u64>,
+    /// Whether the alert is pending only because the samples of a node are missing.
+    pub withheld: bool,
 }
 
 impl ActiveAlert {
@@ -180,15 +186,17 @@ pub enum ReceiverKind {
     DingTalk,
     Feishu,
     WeCom,
+    Email,
 }
 
 impl ReceiverKind {
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Alertmanager,
         Self::Webhook,
         Self::DingTalk,
         Self::Feishu,
         Self::WeCom,
+        Self::Email,
     ];
 
     pub fn name(self) -> &'static str {
@@ -198,6 +206,7 @@ impl ReceiverKind {
             Self::DingTalk => "dingtalk",
             Self::Feishu => "feishu",
             Self::WeCom => "wecom",
+            Self::Email => "email",
         }
     }
 }
@@ -208,7 +217,11 @@ impl ReceiverKind {
 pub struct ReceiverSettings {
     pub kind: ReceiverKind,
     /// The URL of the webhook or chat robot, or the base URL of Alertmanager.
+    #[serde(default)]
     pub url: String,
+    /// The addresses of the kind `email`, which has no URL.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub to: Vec<String>,
     /// The secret with which messages to DingTalk or Feishu are signed.
     pub secret: Option<String>,
     /// Request headers such as `Authorization: Bearer TOKEN`, one on each line.
@@ -238,7 +251,7 @@ pub struct ReceiverStatus {
     pub name: String,
     pub kind: ReceiverKind,
     pub selector: Option<String>,
-    /// Number of queued notifications, including those that the selector will exclude.
+    /// Number of alerts in the messages that are due and not yet delivered.
     pub queued: u64,
     pub delivery: Delivery,
 }
@@ -250,7 +263,7 @@ pub struct ReceiverStatus {
 pub struct Delivery {
     /// The time of the last delivered message, in milliseconds since the Unix epoch.
     pub delivered_ms: Option<i64>,
-    /// The reason why the last attempt failed, if it did.
+    /// The last error of a message that is still being retried.
     pub error: Option<String>,
 }
 
@@ -261,4 +274,56 @@ pub struct Delivery {
 pub struct TestResult {
     /// The reason why the message was not delivered.
     pub error: Option<String>,
+}
+
+/// A request to suppress the notifications of some alerts for a period.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NewSilence {
+    /// Label matchers such as `{alertname="DiskFull",instance=~"db-.*"}`.
+    pub selector: String,
+    /// The start, in milliseconds since the Unix epoch. The default is now.
+    pub starts_ms: Option<i64>,
+    pub duration_ms: u64,
+    /// The reason for the silence.
+    #[serde(default)]
+    pub comment: String,
+}
+
+/// A period without notifications about the matching alerts. Times are in milliseconds since the
+/// Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Silence {
+    pub id: u64,
+    pub selector: String,
+    pub starts_ms: i64,
+    pub ends_ms: i64,
+    pub comment: String,
+    /// Absent if the admin API requires no login.
+    pub created_by: Option<String>,
+}
+
+impl Silence {
+    /// Returns `pending`, `active` or `expired`.
+    pub fn state(&self, now_ms: i64) -> &'static str {
+        if now_ms >= self.ends_ms {
+            "expired"
+        } else if now_ms >= self.starts_ms {
+            "active"
+        } else {
+            "pending"
+        }
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SilenceList {
+    /// The silences that have not been deleted, the newest first.
+    pub silences: Vec<Silence>,
+    /// The node's time, by which a client can tell the state of each silence.
+    pub now_ms: i64,
 }

@@ -69,9 +69,15 @@ pub struct NodeMetricsStatus {
     pub sources: BTreeMap<String, SourceCounts>,
     /// The numbers of series of the ten largest metrics.
     pub largest: BTreeMap<String, u64>,
+    /// The numbers of series of the ten largest jobs.
+    pub largest_jobs: BTreeMap<String, u64>,
+    /// The numbers of values of the ten labels that have the most.
+    pub largest_labels: BTreeMap<String, u64>,
     /// Number of targets that the node scrapes, including itself.
     pub targets: u64,
     pub failing_targets: u64,
+    /// The reasons why targets of `prometheus.yml` may be missing or outdated.
+    pub discovery_errors: Vec<String>,
     /// Present if `metrics.remote_write` is set.
     pub remote_write: Option<Forwarding>,
 }
@@ -100,8 +106,80 @@ pub struct Forwarding {
     pub queued_bytes: u64,
     /// Size of the data that was dropped because the buffer was full.
     pub dropped_bytes: u64,
-    /// Requests that were dropped because the target rejected them for good.
+    /// Requests that were dropped because the target rejected them for good. A rejected request is
+    /// first divided until the rejected samples are alone.
     pub rejected_requests: u64,
     /// The reason why the last request failed, if it did.
+    pub error: Option<String>,
+}
+
+/// A request to delete all samples of some series.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SeriesDeletion {
+    /// A PromQL selector such as `requests_total{job="search"}`.
+    pub selector: String,
+    /// Whether to only count the series.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct DeletedSeries {
+    /// The number of selected series on each node that has finished.
+    pub series: BTreeMap<String, u64>,
+    /// One message for each node that may still have the series. The request can be repeated.
+    pub errors: Vec<String>,
+}
+
+/// The cluster's `prometheus.yml`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PrometheusFileText {
+    pub text: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PrometheusFileSummary {
+    /// The names of the scrape jobs.
+    pub jobs: Vec<String>,
+    pub ignored_keys: Vec<IgnoredKey>,
+}
+
+/// A key of `prometheus.yml` that has no effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct IgnoredKey {
+    pub line: u32,
+    pub key: String,
+    /// What happens instead, or what replaces the key.
+    pub advice: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ScrapeTargetList {
+    pub targets: Vec<ScrapeTargetStatus>,
+    /// The reasons why targets may be missing.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ScrapeTargetStatus {
+    /// The node that scrapes the target.
+    pub node: String,
+    pub url: String,
+    pub labels: BTreeMap<String, String>,
+    /// `up`, `down`, or `unknown` before the first scrape.
+    pub health: String,
+    /// The reason why the last scrape failed or dropped samples.
     pub error: Option<String>,
 }

@@ -34,7 +34,12 @@ requests! {
         (message, repeated, tag = "2") "or_default" scope_metrics: Vec<ScopeMetrics>,
     }
     ScopeMetrics {
+        (message, optional, tag = "1") "or_default" scope: Option<ScopeName>,
         (message, repeated, tag = "2") "or_default" metrics: Vec<Metric>,
+    }
+    ScopeName {
+        (string, tag = "1") "or_default" name: String,
+        (string, tag = "2") "or_default" version: String,
     }
     Metric {
         (string, tag = "1") "or_default" name: String,
@@ -56,14 +61,15 @@ requests! {
         (int32, tag = "2") "enumerated" aggregation_temporality: i32,
     }
     ExponentialHistogram {
-        (message, repeated, tag = "1") "or_default" data_points: Vec<UnreadDataPoint>,
+        (message, repeated, tag = "1") "or_default" data_points: Vec<ExponentialDataPoint>,
+        (int32, tag = "2") "enumerated" aggregation_temporality: i32,
     }
-    UnreadDataPoint {}
     Summary {
         (message, repeated, tag = "1") "or_default" data_points: Vec<SummaryDataPoint>,
     }
     NumberDataPoint {
         (message, repeated, tag = "7") "or_default" attributes: Vec<KeyValue>,
+        (fixed64, tag = "2") "number::deserialize" start_time_unix_nano: u64,
         (fixed64, tag = "3") "number::deserialize" time_unix_nano: u64,
         (double, optional, tag = "4") "number::optional" as_double: Option<f64>,
         (sfixed64, tag = "6") "number::deserialize" as_int: i64,
@@ -72,6 +78,7 @@ requests! {
     }
     HistogramDataPoint {
         (message, repeated, tag = "9") "or_default" attributes: Vec<KeyValue>,
+        (fixed64, tag = "2") "number::deserialize" start_time_unix_nano: u64,
         (fixed64, tag = "3") "number::deserialize" time_unix_nano: u64,
         (fixed64, tag = "4") "number::deserialize" count: u64,
         (double, optional, tag = "5") "number::optional" sum: Option<f64>,
@@ -80,8 +87,26 @@ requests! {
         (message, repeated, tag = "8") "or_default" exemplars: Vec<Exemplar>,
         (uint32, tag = "10") "number::deserialize" flags: u32,
     }
+    ExponentialDataPoint {
+        (message, repeated, tag = "1") "or_default" attributes: Vec<KeyValue>,
+        (fixed64, tag = "2") "number::deserialize" start_time_unix_nano: u64,
+        (fixed64, tag = "3") "number::deserialize" time_unix_nano: u64,
+        (fixed64, tag = "4") "number::deserialize" count: u64,
+        (double, optional, tag = "5") "number::optional" sum: Option<f64>,
+        (sint32, tag = "6") "number::deserialize" scale: i32,
+        (fixed64, tag = "7") "number::deserialize" zero_count: u64,
+        (message, optional, tag = "8") "or_default" positive: Option<ExponentialBuckets>,
+        (message, optional, tag = "9") "or_default" negative: Option<ExponentialBuckets>,
+        (uint32, tag = "10") "number::deserialize" flags: u32,
+        (message, repeated, tag = "11") "or_default" exemplars: Vec<Exemplar>,
+    }
+    ExponentialBuckets {
+        (sint32, tag = "1") "number::deserialize" offset: i32,
+        (uint64, repeated, tag = "2") "number::list" bucket_counts: Vec<u64>,
+    }
     SummaryDataPoint {
         (message, repeated, tag = "7") "or_default" attributes: Vec<KeyValue>,
+        (fixed64, tag = "2") "number::deserialize" start_time_unix_nano: u64,
         (fixed64, tag = "3") "number::deserialize" time_unix_nano: u64,
         (fixed64, tag = "4") "number::deserialize" count: u64,
         (double, tag = "5") "number::deserialize" sum: f64,

@@ -56,14 +56,26 @@ pub struct Metadata {
     pub unit: String,
 }
 
+/// Describes a value that must be added to the total of its series.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Delta {
+    /// The start of the period that the value covers, if the sender has reported it.
+    pub start_ms: Option<i64>,
+    /// The newest total in the cluster, if another node has added to the series.
+    pub previous: Option<Sample>,
+    /// Whether the value certainly does not repeat an earlier one. It is then added even if the
+    /// series already has a sample at the same or a later time.
+    pub is_new: bool,
+}
+
 /// The part of a batch that belongs to one series.
 #[derive(Clone, Copy, Debug)]
 pub struct Series<'a> {
     pub key: &'a str,
     pub samples: &'a [Sample],
     pub exemplars: &'a [Exemplar],
-    /// Whether each value must be added to the previous value of the series.
-    pub is_delta: bool,
+    /// Present if the values are differences.
+    pub delta: Option<&'a Delta>,
 }
 
 /// The positions at which a series starts in the lists of its batch.
@@ -72,7 +84,7 @@ struct SeriesStart {
     key: u32,
     samples: u32,
     exemplars: u32,
-    is_delta: bool,
+    deltas: u32,
 }
 
 /// Series with their samples. A series can occur more than once.
@@ -82,6 +94,7 @@ pub struct Batch {
     keys: String,
     samples: Vec<Sample>,
     exemplars: Vec<Exemplar>,
+    deltas: Vec<Delta>,
     metadata: Vec<Metadata>,
     /// The memory of the exemplars and the metadata.
     other_bytes: usize,
@@ -122,9 +135,33 @@ impl Batch {
     }
 
     /// Marks the values of the current series as differences.
-    pub fn set_delta(&mut self, is_delta: bool) {
-        if let (Some(start), None) = (self.starts.last_mut(), &self.invalid_reason) {
-            start.is_delta = is_delta;
+    pub fn set_delta(&mut self, delta: Option<Delta>) {
+        if self.invalid_reason.is_none() {
+            self.deltas.extend(delta);
+        }
+    }
+
+    /// Adds a copy of a series of another batch.
+    pub fn push_series(&mut self, series: Series<'_>) {
+        self.start_key(series.key);
+        self.set_delta(series.delta.copied());
+        self.samples.extend(series.samples);
+        self.exemplars.extend_from_slice(series.exemplars);
+        self.other_bytes += size_of_val(series.exemplars);
+    }
+
+    pub fn has_deltas(&self) -> bool {
+        !self.deltas.is_empty()
+    }
+
+    /// Calls `update` with the key and the description of each series of differences.
+    pub fn update_deltas(&mut self, mut update: impl FnMut(&str, &mut Delta)) {
+        let ends = self.starts.iter().skip(1).copied();
+        for (start, end) in self.starts.iter().zip(ends.chain([self.current_end()])) {
+            if start.deltas < end.deltas {
+                let key = &self.keys[start.key as usize..end.key as usize];
+                update(key, &mut self.deltas[start.deltas as usize]);
+            }
         }
     }
 
@@ -182,7 +219,7 @@ impl Batch {
             key: &self.keys[start.key as usize..end.key as usize],
             samples: &self.samples[start.samples as usize..end.samples as usize],
             exemplars: &self.exemplars[start.exemplars as usize..end.exemplars as usize],
-            is_delta: start.is_delta,
+            delta: self.deltas[start.deltas as usize..end.deltas as usize].first(),
         })
     }
 
@@ -199,6 +236,7 @@ impl Batch {
         self.keys.len()
             + size_of_val(&*self.starts)
             + size_of_val(&*self.samples)
+            + size_of_val(&*self.deltas)
             + self.other_bytes
     }
 
@@ -219,7 +257,7 @@ impl Batch {
             key: self.keys.len() as u32,
             samples: self.samples.len() as u32,
             exemplars: self.exemplars.len() as u32,
-            is_delta: false,
+            deltas: self.deltas.len() as u32,
         }
     }
 }

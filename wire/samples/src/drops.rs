@@ -39,6 +39,20 @@ impl Drops {
         self.counts[reason as usize] += count as u64;
     }
 
+    /// Adds the counts of `other`.
+    pub fn merge(&mut self, other: &Self) {
+        for (reason, _) in DropReason::ALL {
+            self.add(reason, other.count(reason) as usize, || {
+                other.first_reason.clone()
+            });
+        }
+    }
+
+    /// Returns the explanation of the first drop, which is empty if there was none.
+    pub fn first_reason(&self) -> &str {
+        &self.first_reason
+    }
+
     pub fn count(&self, reason: DropReason) -> u64 {
         self.counts[reason as usize]
     }

@@ -18,7 +18,7 @@ const METRIC_TYPES: [&str; 7] = [
 ];
 
 /// The circumstances of a scrape.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Scrape<'a> {
     /// The time of samples that have none of their own.
     pub time_ms: i64,
@@ -26,6 +26,10 @@ pub struct Scrape<'a> {
     pub is_open_metrics: bool,
     /// The labels of the target. An exposed label of the same name gets the prefix `exported_`.
     pub labels: &'a [(String, String)],
+    /// Whether an exposed label replaces that of the target instead.
+    pub prefers_exposed_labels: bool,
+    /// Whether all samples get `time_ms`.
+    pub ignores_timestamps: bool,
 }
 
 type Labels<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
@@ -197,10 +201,16 @@ fn read_series<'a>(
     }
 
     let unit_ms = if scrape.is_open_metrics { 1e3 } else { 1.0 };
-    let sample = line.read_sample(scrape.time_ms, unit_ms)?;
+    let mut sample = line.read_sample(scrape.time_ms, unit_ms)?;
+    if scrape.ignores_timestamps {
+        sample.time_ms = scrape.time_ms;
+    }
 
     for (name, value) in scrape.labels {
         if let Some(index) = labels.iter().position(|(label_name, _)| label_name == name) {
+            if scrape.prefers_exposed_labels {
+                continue;
+            }
             let mut renamed = format!("exported_{name}");
             while labels.iter().any(|(label_name, _)| *label_name == renamed) {
                 renamed.insert_str(0, "exported_");

@@ -29,12 +29,18 @@ pub fn fuzz_decoders(input: &[u8]) {
                 time_ms: 1,
                 is_open_metrics,
                 labels: &labels,
+                ..Scrape::default()
             },
         )
         .ok()
     };
-    let otlp =
-        |encoding| from_otlp(&metrics::decode_request(input.to_vec().into(), encoding).ok()?).ok();
+    let otlp = |encoding| {
+        from_otlp(
+            &metrics::decode_request(input.to_vec().into(), encoding).ok()?,
+            &[],
+        )
+        .ok()
+    };
 
     let batches = [
         text(false),
@@ -52,7 +58,9 @@ pub fn fuzz_decoders(input: &[u8]) {
         }
 
         let mut request = Vec::new();
-        remote_write::encode_v1(batch, |part| request.extend_from_slice(part));
+        remote_write::encode_v1(batch, &Default::default(), |part| {
+            request.extend_from_slice(part)
+        });
         let decoded = remote_write::decode_v1(&request).unwrap_or_default();
         assert_eq!(comparable_contents(&decoded), comparable_contents(batch));
     }
@@ -78,10 +86,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         time_ms: 1,
         is_open_metrics: true,
         labels: &[],
+        ..Scrape::default()
     };
     let mut first_version = Vec::new();
     remote_write::encode_v1(
         &exposition::decode(text.as_bytes(), scrape).unwrap_or_default(),
+        &Default::default(),
         |part| first_version = part.to_vec(),
     );
 

@@ -8,10 +8,9 @@ pub mod exposition;
 pub mod fuzz;
 pub mod key;
 mod otlp;
-mod otlp_names;
 pub mod remote_write;
 
-pub use batch::{Batch, Error, Exemplar, Metadata, STALE_MARKER, Sample, Series};
+pub use batch::{Batch, Delta, Error, Exemplar, Metadata, STALE_MARKER, Sample, Series};
 pub use drops::{DropReason, Drops};
 pub use otlp::from_otlp;
 

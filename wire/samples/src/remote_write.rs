@@ -2,10 +2,12 @@
 //!
 //! Source: prometheus/prometheus:prompb/{remote,types,io/prometheus/write/v2/types}.proto
 
+use std::collections::BTreeMap;
+
 use diwan_wire_otlp::{Field, Fields};
 use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, encoded_len_varint};
 
-use crate::{Batch, DropReason, Error, Sample, key};
+use crate::{Batch, DropReason, Error, Sample, Series, key};
 
 /// The metric types, by their numbers.
 const METRIC_TYPES: [&str; 8] = [
@@ -225,13 +227,27 @@ fn put_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend(bytes);
 }
 
-fn put_labels(key: &str, out: &mut Vec<u8>) {
+fn put_labels<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>, out: &mut Vec<u8>) {
     let length = |text: &str| 1 + encoded_len_varint(text.len() as u64) + text.len();
-    for (name, value) in key::labels(key) {
+    for (name, value) in labels {
         put_length(1, length(name) + length(value), out);
         put_bytes(1, name.as_bytes(), out);
         put_bytes(2, value.as_bytes(), out);
     }
+}
+
+/// Writes the labels of a series, together with the external labels that it does not have itself.
+fn put_series_labels(key: &str, external_labels: &BTreeMap<String, String>, out: &mut Vec<u8>) {
+    if external_labels.is_empty() {
+        return put_labels(key::labels(key), out);
+    }
+
+    let defaults = external_labels
+        .iter()
+        .map(|(name, value)| (&**name, &**value));
+    let mut labels = BTreeMap::from_iter(defaults);
+    labels.extend(key::labels(key));
+    put_labels(labels, out);
 }
 
 fn put_sample(sample: Sample, value_field: u32, out: &mut Vec<u8>) {
@@ -243,13 +259,17 @@ fn put_sample(sample: Sample, value_field: u32, out: &mut Vec<u8>) {
 
 /// Encodes a batch as `prometheus.WriteRequest`s of about 1 MiB, and passes each to `emit`. A
 /// concatenation of requests is also a request.
-pub fn encode_v1(batch: &Batch, mut emit: impl FnMut(&[u8])) {
+pub fn encode_v1(
+    batch: &Batch,
+    external_labels: &BTreeMap<String, String>,
+    mut emit: impl FnMut(&[u8]),
+) {
     let mut request = Vec::new();
     let mut message = Vec::new();
     let mut part = Vec::new();
     for series in batch.series().filter(|series| !series.samples.is_empty()) {
         message.clear();
-        put_labels(series.key, &mut message);
+        put_series_labels(series.key, external_labels, &mut message);
 
         for sample in series.samples {
             part.clear();
@@ -258,7 +278,7 @@ pub fn encode_v1(batch: &Batch, mut emit: impl FnMut(&[u8])) {
         }
         for exemplar in series.exemplars {
             part.clear();
-            put_labels(&exemplar.labels, &mut part);
+            put_labels(key::labels(&exemplar.labels), &mut part);
             put_sample(exemplar.sample, 2, &mut part);
             put_bytes(3, &part, &mut message);
         }
@@ -272,4 +292,42 @@ pub fn encode_v1(batch: &Batch, mut emit: impl FnMut(&[u8])) {
     if !request.is_empty() {
         emit(&request);
     }
+}
+
+/// Divides a batch that a receiver has rejected, so that the valid samples can be sent without the
+/// invalid ones. Returns no parts if the batch has only one sample.
+///
+/// A receiver needs the samples of a series in order. They therefore stay in one part until only
+/// that series is left, which is then divided into its samples.
+pub fn split_rejected(batch: &Batch) -> Vec<Batch> {
+    let mut by_key = BTreeMap::<&str, Vec<Series<'_>>>::new();
+    for series in batch.series().filter(|series| !series.samples.is_empty()) {
+        by_key.entry(series.key).or_default().push(series);
+    }
+
+    let to_batch = |series: &mut dyn Iterator<Item = Series<'_>>| {
+        let mut part = Batch::default();
+        series.for_each(|series| part.push_series(series));
+        part
+    };
+
+    let mut groups = Vec::from_iter(by_key.into_values());
+    if groups.len() > 1 {
+        // Late samples are the usual cause, and this order keeps them together.
+        groups.sort_by_key(|occurrences| occurrences[0].samples[0].time_ms);
+        let halves = groups.chunks(groups.len().div_ceil(2));
+        return Vec::from_iter(halves.map(|half| to_batch(&mut half.iter().flatten().copied())));
+    }
+
+    let single_samples = groups.iter().flatten().flat_map(|series| {
+        series.samples.chunks(1).map(|samples| Series {
+            samples,
+            exemplars: &[],
+            ..*series
+        })
+    });
+    if batch.sample_count() == 1 && batch.exemplar_count() == 0 {
+        return Vec::new();
+    }
+    Vec::from_iter(single_samples.map(|series| to_batch(&mut [series].into_iter())))
 }

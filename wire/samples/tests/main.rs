@@ -10,7 +10,7 @@ use proptest::test_runner::RngSeed;
 fn format_samples(batch: &Batch) -> Vec<String> {
     let mut lines = Vec::new();
     for series in batch.series() {
-        let delta = if series.is_delta { "+" } else { "" };
+        let delta = if series.delta.is_some() { "+" } else { "" };
         for item in series.samples {
             lines.push(format!(
                 "{} {delta}{}@{}",
@@ -39,6 +39,7 @@ fn decode_scrape(text: &str, is_open_metrics: bool) -> Result<Batch, Error> {
             time_ms: 7,
             is_open_metrics,
             labels,
+            ..Scrape::default()
         },
     )
 }
@@ -48,7 +49,10 @@ fn decode_otlp(metrics: &str) -> Result<Batch, Error> {
     let json = format!(
         r#"{{"resourceMetrics":[{{"resource":{resource},"scopeMetrics":[{{"metrics":[{metrics}]}}]}}]}}"#
     );
-    from_otlp(&metrics::decode_request(json.into(), Encoding::Json).unwrap())
+    from_otlp(
+        &metrics::decode_request(json.into(), Encoding::Json).unwrap(),
+        &[],
+    )
 }
 
 #[test]
@@ -177,16 +181,108 @@ fn otlp_points_become_classic_series() {
         r#"s{job="s", quantile="0.5"} 1@0"#,
         r#"target_info{a="[1]", job="s"} 1@0"#,
     ];
-    assert_eq!(format_samples(&from_otlp(&request).unwrap()), expected);
+    assert_eq!(format_samples(&from_otlp(&request, &[]).unwrap()), expected);
 
     let request =
         metrics::decode_request(fuzz::seeds()[2].clone().into(), Encoding::Protobuf).unwrap();
-    assert_eq!(format_samples(&from_otlp(&request).unwrap()), expected);
+    assert_eq!(format_samples(&from_otlp(&request, &[]).unwrap()), expected);
+}
 
-    let batch =
-        decode_otlp(r#"{"name":"e","exponentialHistogram":{"dataPoints":[{"scale":1},{}]}}"#)
-            .unwrap();
-    assert_eq!(batch.drops.count(DropReason::NativeHistogram), 2);
+fn convert_resource(attributes: &[(&str, &str)], scopes: &str, promoted: &[&str]) -> Vec<String> {
+    let attribute = |(key, value): &(&str, &str)| {
+        format!(r#"{{"key":"{key}","value":{{"stringValue":"{value}"}}}}"#)
+    };
+    let attributes = [&[("service.name", "shop")], attributes].concat();
+    let attributes = Vec::from_iter(attributes.iter().map(attribute)).join(",");
+    let json = format!(
+        r#"{{"resourceMetrics":[{{"resource":{{"attributes":[{attributes}]}},"scopeMetrics":[{scopes}]}}]}}"#
+    );
+
+    let request = metrics::decode_request(json.into(), Encoding::Json).unwrap();
+    let promoted = Vec::from_iter(promoted.iter().map(ToString::to_string));
+    format_samples(&from_otlp(&request, &promoted).unwrap())
+}
+
+fn counter_scope(scope: &str, start_ns: u64) -> String {
+    let point = format!(r#"{{"startTimeUnixNano":"{start_ns}","asInt":"1"}}"#);
+    format!(
+        r#"{{"scope":{{"name":"{scope}"}},"metrics":[{{"name":"n","sum":{{"dataPoints":[{point}]}}}}]}}"#
+    )
+}
+
+#[test]
+fn senders_without_an_instance_id_get_distinct_and_stable_series() {
+    let series = |attributes: &[(&str, &str)], start_ns| {
+        convert_resource(attributes, &counter_scope("a", start_ns), &[]).remove(0)
+    };
+
+    // Without an attribute of the process, the start time tells the senders apart.
+    let sdk = [("telemetry.sdk.name", "io.micrometer")];
+    assert_eq!(series(&sdk, 1), series(&sdk, 1));
+    assert_ne!(series(&sdk, 1), series(&sdk, 2));
+    assert_eq!(series(&sdk, 0), r#"n{job="shop"} 1@0"#);
+
+    let process = [("host.name", "web-1"), ("process.pid", "7")];
+    assert_eq!(series(&process, 1), series(&process, 2));
+    assert!(series(&process, 1).starts_with(r#"n{instance="web-1/"#));
+    assert_ne!(series(&[("shard", "1")], 0), series(&[("shard", "2")], 0));
+}
+
+#[test]
+fn scopes_promoted_attributes_and_chinese_names_become_distinct_labels() {
+    let attributes = [("service.instance.id", "i"), ("地区", "北"), ("类型", "店")];
+    let scopes = [counter_scope("a", 1), counter_scope("b", 1)].join(",");
+    assert_eq!(
+        convert_resource(&attributes, &scopes, &["service.name", "地区"]),
+        [
+            r#"n{instance="i", job="shop", otel_scope_name="a", service_name="shop", 地区="北"} 1@0"#,
+            r#"n{instance="i", job="shop", otel_scope_name="b", service_name="shop", 地区="北"} 1@0"#,
+            r#"target_info{instance="i", job="shop", service_name="shop", 地区="北", 类型="店"} 1@0"#,
+        ]
+    );
+}
+
+#[test]
+fn exponential_histograms_of_any_scale_get_the_same_bounds() {
+    // Both points have a zero, three values just below 1.4, and four just below 4.
+    for (scale, offset, counts) in [(1, 0, "3,0,0,4"), (2, 1, "3,0,0,0,0,0,4")] {
+        let point = format!(
+            r#"{{"count":"8","sum":20,"zeroCount":"1","scale":{scale},"positive":{{"offset":{offset},"bucketCounts":[{counts}]}}}}"#
+        );
+        let metric = format!(
+            r#"{{"name":"e","unit":"s","exponentialHistogram":{{"dataPoints":[{point}]}}}}"#
+        );
+        let samples = format_samples(&decode_otlp(&metric).unwrap());
+
+        assert_eq!(samples[0], r#"e_seconds_sum{job="shop"} 20@0"#);
+        assert_eq!(samples[1], r#"e_seconds_count{job="shop"} 8@0"#);
+        assert_eq!(samples.len(), 53);
+        for (bound, count) in [
+            ("0", 1),
+            ("1", 1),
+            ("1.414", 4),
+            ("2.828", 4),
+            ("4", 8),
+            ("+Inf", 8),
+        ] {
+            let expected = format!(r#"e_seconds_bucket{{job="shop", le="{bound}"}} {count}@0"#);
+            assert!(samples.contains(&expected), "{expected} at scale {scale}");
+        }
+    }
+}
+
+#[test]
+fn a_rejected_batch_is_split_by_series_and_then_by_samples() {
+    let split = |batch: &Batch| remote_write::split_rejected(batch);
+    let batch = decode_scrape("a 1 10\nlate 1 1\na 2 11", false).unwrap();
+
+    let halves = split(&batch);
+    assert_eq!(format_samples(&halves[0]), [r#"late{job="shop"} 1@1"#]);
+    assert!(split(&halves[0]).is_empty());
+    assert_eq!(
+        Vec::from_iter(split(&halves[1]).iter().map(format_samples)),
+        [[r#"a{job="shop"} 1@10"#], [r#"a{job="shop"} 2@11"#]]
+    );
 }
 
 #[test]

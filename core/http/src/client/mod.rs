@@ -6,6 +6,7 @@
 mod connection;
 mod origin;
 mod pool;
+mod proxy;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +30,7 @@ use connection::Connection;
 pub use origin::{Origin, UrlError};
 use pool::Pool;
 pub use pool::ReusePolicy;
+pub use proxy::Proxy;
 
 /// The reason why a request has no complete response.
 #[derive(Debug, thiserror::Error)]
@@ -117,6 +119,10 @@ impl Limits {
 pub struct Client {
     pool: Option<Arc<Pool>>,
     title_case_headers: bool,
+    proxy: Option<Arc<Proxy>>,
+    /// The name that a certificate must have instead of the host of the URL.
+    #[cfg(feature = "client-tls")]
+    server_name: Option<Arc<str>>,
     /// The system's authorities are loaded on first use.
     #[cfg(feature = "client-tls")]
     trust: Arc<OnceLock<Result<ClientTls, String>>>,
@@ -135,6 +141,21 @@ impl Client {
     #[must_use]
     pub fn with_title_case_headers(mut self) -> Self {
         self.title_case_headers = true;
+        self
+    }
+
+    /// Sends all requests through `proxy`, if there is one.
+    #[must_use]
+    pub fn with_proxy(mut self, proxy: Option<Proxy>) -> Self {
+        self.proxy = proxy.map(Arc::new);
+        self
+    }
+
+    /// Verifies each server's certificate against `name`, if there is one.
+    #[cfg(feature = "client-tls")]
+    #[must_use]
+    pub fn with_server_name(mut self, name: Option<&str>) -> Self {
+        self.server_name = name.map(Arc::from);
         self
     }
 
@@ -157,7 +178,7 @@ impl Client {
         body: Bytes,
         limits: Limits,
     ) -> Result<Response<Bytes>, Error> {
-        let request = complete_request(origin, request, body)?;
+        let request = self.prepare_request(origin, request, body)?;
 
         let mut connection = match &self.pool {
             Some(pool) => pool.take(origin).await,
@@ -195,15 +216,38 @@ impl Client {
         request: Builder,
         body: Bytes,
     ) -> Result<Response<Body>, Error> {
-        let request = complete_request(origin, request, body)?;
+        let request = self.prepare_request(origin, request, body)?;
         self.connect(origin).await?.send(request).await
     }
 
+    fn prepare_request(
+        &self,
+        origin: &Origin,
+        request: Builder,
+        body: Bytes,
+    ) -> Result<Request<Bytes>, Error> {
+        let mut request = complete_request(origin, request, body)?;
+        if let Some(proxy) = self.proxy.as_ref().filter(|_| !origin.is_tls()) {
+            proxy.address_request(origin, &mut request)?;
+        }
+        Ok(request)
+    }
+
     async fn connect(&self, origin: &Origin) -> Result<Connection, Error> {
-        let stream = TcpStream::connect(origin.address()).await;
-        let stream = stream.map_err(Error::Connect)?;
+        let address = self
+            .proxy
+            .as_ref()
+            .map_or(origin.address(), |proxy| &proxy.address);
+        let mut stream = TcpStream::connect(address).await.map_err(Error::Connect)?;
         let _ = stream.set_nodelay(true);
+
         if origin.is_tls() {
+            if let Some(proxy) = &self.proxy {
+                proxy
+                    .open_tunnel(origin, &mut stream)
+                    .await
+                    .map_err(Error::Connect)?;
+            }
             // The state of a handshake is large, and plaintext requests should not carry it.
             Box::pin(self.start_tls(origin, stream)).await
         } else {
@@ -217,7 +261,7 @@ impl Client {
             || ClientTls::from_system_roots("localhost").map_err(|reason| reason.to_string());
         let trust = self.trust.get_or_init(load_system_roots).as_ref();
         let trust = trust.map_err(|reason| Error::NoAuthorities(reason.clone()))?;
-        let tls = trust.to_server(origin.server_name());
+        let tls = trust.to_server(self.server_name.as_deref().unwrap_or(origin.server_name()));
         let tls = tls.map_err(|error| Error::Connect(io::Error::other(error)))?;
         let stream = tls.connect(stream).await.map_err(Error::Handshake)?;
         Connection::new(stream, self.title_case_headers).await

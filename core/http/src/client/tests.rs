@@ -108,3 +108,25 @@ fn the_blocking_call_works_inside_and_outside_of_a_runtime() {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     assert_eq!(runtime.unwrap().block_on(async { post() }).body(), "ok");
 }
+
+#[tokio::test]
+async fn a_proxy_gets_the_whole_url_or_a_request_for_a_tunnel() {
+    let (proxy, heads) = start_server("HTTP/1.1 407 No\r\nContent-Length: 2\r\n\r\nno");
+    let client = Client::default().with_proxy(Some(Proxy {
+        address: proxy.address().to_owned(),
+        authorization: Some("Basic YTpi".parse().unwrap()),
+    }));
+
+    let plain = Origin::plain("127.0.0.1:1");
+    assert_eq!(get_body(&client, &plain, LIMITS).await.unwrap(), "no");
+    let head = heads.recv().unwrap().1;
+    assert!(head.starts_with("GET http://127.0.0.1:1/ "), "{head}");
+    assert!(head.contains("proxy-authorization: Basic YTpi"), "{head}");
+
+    let (secure, _) = Origin::parse("https://127.0.0.1:1").unwrap();
+    let error = get_body(&client, &secure, LIMITS).await.unwrap_err();
+    assert!(error.to_string().ends_with("status 407"), "{error}");
+    let head = heads.recv().unwrap().1;
+    assert!(head.starts_with("CONNECT 127.0.0.1:1 "), "{head}");
+    assert!(head.contains("Proxy-Authorization: Basic YTpi"), "{head}");
+}

@@ -18,8 +18,8 @@ const SNAPPY_EXPANSION_MAX: usize = 22;
 pub enum DecompressError {
     #[error("{0}")]
     Malformed(String),
-    #[error("the decompressed body exceeds {DECOMPRESSED_BYTES_MAX} bytes: send smaller batches")]
-    TooLarge,
+    #[error("the decompressed body exceeds {0} bytes: send smaller batches")]
+    TooLarge(usize),
 }
 
 /// Returns the `Content-Encoding` header, or an empty string.
@@ -34,8 +34,21 @@ pub fn content_encoding(headers: &HeaderMap) -> &str {
 ///
 /// The body is malformed, or the result would exceed [`DECOMPRESSED_BYTES_MAX`].
 pub fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, DecompressError> {
+    decompress_within(encoding, body, DECOMPRESSED_BYTES_MAX)
+}
+
+/// Like [`decompress`], with another limit.
+///
+/// # Errors
+///
+/// The body is malformed, or the result would exceed `bytes_max`.
+pub fn decompress_within(
+    encoding: &str,
+    body: Bytes,
+    bytes_max: usize,
+) -> Result<Bytes, DecompressError> {
     let mut plain = Vec::new();
-    let limit = DECOMPRESSED_BYTES_MAX as u64 + 1;
+    let limit = bytes_max as u64 + 1;
     let read_result = match &*encoding.to_ascii_lowercase() {
         "" | "identity" => return Ok(body),
         "gzip" => MultiGzDecoder::new(&*body)
@@ -43,7 +56,7 @@ pub fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, DecompressError>
             .read_to_end(&mut plain),
         "deflate" => ZlibDecoder::new(&*body).take(limit).read_to_end(&mut plain),
         "zstd" => read_zstd(&body, limit, &mut plain),
-        "snappy" => return read_snappy(&body).map(Bytes::from),
+        "snappy" => return read_snappy(&body, bytes_max).map(Bytes::from),
         unsupported => {
             return Err(DecompressError::Malformed(format!(
                 "unsupported content encoding {unsupported:.100?}: use gzip, deflate, snappy or zstd"
@@ -55,17 +68,17 @@ pub fn decompress(encoding: &str, body: Bytes) -> Result<Bytes, DecompressError>
         DecompressError::Malformed(format!("malformed {encoding} body: {error}"))
     })?;
 
-    if plain.len() > DECOMPRESSED_BYTES_MAX {
-        return Err(DecompressError::TooLarge);
+    if plain.len() > bytes_max {
+        return Err(DecompressError::TooLarge(bytes_max));
     }
     Ok(plain.into())
 }
 
-fn read_snappy(block: &[u8]) -> Result<Vec<u8>, DecompressError> {
+fn read_snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressError> {
     let malformed = |error: snap::Error| DecompressError::Malformed(format!("malformed {error}"));
     let length = snap::raw::decompress_len(block).map_err(malformed)?;
-    if length > DECOMPRESSED_BYTES_MAX {
-        return Err(DecompressError::TooLarge);
+    if length > bytes_max {
+        return Err(DecompressError::TooLarge(bytes_max));
     }
 
     // The decoder allocates the declared length, so a short block must not declare a large one.
@@ -126,7 +139,7 @@ mod tests {
             assert!(bomb.len() < 100_000);
             assert!(matches!(
                 decompress(name, bomb.into()),
-                Err(DecompressError::TooLarge)
+                Err(DecompressError::TooLarge(DECOMPRESSED_BYTES_MAX))
             ));
 
             assert!(decompress(name, Bytes::from("not compressed")).is_err());
@@ -138,14 +151,17 @@ mod tests {
     fn snappy_copies_may_overlap() {
         // 11 bytes: the literal `ab`, and 9 more that repeat it.
         let block = [11, 1 << 2, b'a', b'b', 5 << 2 | 1, 2];
-        assert_eq!(read_snappy(&block).unwrap(), b"abababababa");
+        assert_eq!(
+            read_snappy(&block, DECOMPRESSED_BYTES_MAX).unwrap(),
+            b"abababababa"
+        );
     }
 
     #[test]
     fn the_most_compressible_input_is_accepted() {
         let zeros = vec![0; 1 << 20];
         let block = snap::raw::Encoder::new().compress_vec(&zeros).unwrap();
-        assert!(read_snappy(&block) == Ok(zeros));
+        assert!(read_snappy(&block, DECOMPRESSED_BYTES_MAX) == Ok(zeros));
     }
 
     #[test]
@@ -160,7 +176,10 @@ mod tests {
             &[1, 1 << 2, b'a', b'b'],
             &[0xff, 0xff, 0xff, 0x7f, 0, b'a'],
         ] {
-            assert!(read_snappy(malformed_block).is_err(), "{malformed_block:?}");
+            assert!(
+                read_snappy(malformed_block, DECOMPRESSED_BYTES_MAX).is_err(),
+                "{malformed_block:?}"
+            );
         }
     }
 }

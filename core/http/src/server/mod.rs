@@ -5,7 +5,11 @@
 #[cfg(feature = "body-rules")]
 mod bodies;
 #[cfg(feature = "body-rules")]
+mod cors;
+#[cfg(feature = "body-rules")]
 mod decompress;
+#[cfg(feature = "body-rules")]
+mod streamed;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -26,7 +30,13 @@ pub use bodies::{
     BodyRules, DEFAULT_BYTES_MAX, Syntax, default_rules, otlp_error, serve, with_body_rules,
 };
 #[cfg(feature = "body-rules")]
-pub use decompress::{DECOMPRESSED_BYTES_MAX, DecompressError, content_encoding, decompress};
+pub use cors::CorsPolicy;
+#[cfg(feature = "body-rules")]
+pub use decompress::{
+    DECOMPRESSED_BYTES_MAX, DecompressError, content_encoding, decompress, decompress_within,
+};
+#[cfg(feature = "body-rules")]
+pub use streamed::{StreamedJson, accepts_gzip};
 
 /// Timeout for receiving the head of the next request. It exceeds the idle timeout of most clients,
 /// such as Go's 90 s.

@@ -118,11 +118,16 @@ impl MemoryBudget {
         self.too_slow.fetch_add(1, Relaxed);
     }
 
+    /// Counts a rejection. Returns the number of all rejections if this one should be logged.
+    pub(super) fn count_rejection(&self) -> Option<u64> {
+        count_for_log(&self.exhausted)
+    }
+
     pub(super) fn count_exhausted(&self) -> MemoryExhausted {
         let error = MemoryExhausted {
             limit: self.limit(),
         };
-        if let Some(rejected) = count_for_log(&self.exhausted) {
+        if let Some(rejected) = self.count_rejection() {
             tracing::warn!(budget = self.name, rejected, "{error}");
         }
         error
@@ -215,7 +220,7 @@ impl Reservation {
         self.raise_charge(bytes, self.budget.limit())
     }
 
-    fn raise_charge(&mut self, charge: usize, ceiling: usize) -> bool {
+    pub(super) fn raise_charge(&mut self, charge: usize, ceiling: usize) -> bool {
         if charge <= self.charge {
             return true;
         }
@@ -235,6 +240,12 @@ impl Reservation {
 
         self.charge = charge;
         true
+    }
+
+    pub(super) fn lower_charge(&mut self, charge: usize) {
+        let decrease = self.charge.saturating_sub(charge);
+        self.charge -= decrease;
+        self.budget.used.fetch_sub(decrease, Relaxed);
     }
 
     pub(super) fn release(&mut self) {

@@ -7,6 +7,7 @@ mod body;
 mod connections;
 mod frames;
 mod memory;
+mod telemetry;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -14,6 +15,7 @@ pub use body::{BodyError, GrpcMessage, GrpcReader, read_body};
 pub use connections::{ConnectionPool, ConnectionSlot};
 pub(crate) use frames::FrameMemory;
 pub use memory::{MemoryBudget, MemoryExhausted, Reservation};
+pub use telemetry::{TELEMETRY_MEMORY, TelemetryMemory, TelemetryMemoryError, TelemetryWork};
 
 /// Connections of applications, on all of their ports together.
 pub static CLIENT_CONNECTIONS: ConnectionPool = ConnectionPool::new("client");

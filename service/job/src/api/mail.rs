@@ -1,11 +1,11 @@
-//! Delivery of job alarms by email.
+//! The mail server, through which job alarms and the notifications of alerts are sent.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use jiff::Timestamp;
+use diwan_service_role::{DeliveryError, Email, MailService, Task};
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::Credentials;
@@ -13,10 +13,6 @@ use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsPar
 use lettre::{Message, SmtpTransport, Transport as _};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
-
-use super::alarm::{DELIVERY_ATTEMPTS, FIRST_RETRY_DELAY};
-use crate::state::Alarm;
 
 const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each connection needs a thread, and mail servers limit the connections of a client.
@@ -73,7 +69,7 @@ struct MailServer {
     connections: Semaphore,
 }
 
-/// Sends alarms by email. The default has no mail server. It is cheap to clone.
+/// Sends emails. The default has no mail server. It is cheap to clone.
 #[derive(Clone, Default)]
 pub struct Mailer {
     server: Option<Arc<MailServer>>,
@@ -156,7 +152,7 @@ impl Mailer {
         })
     }
 
-    pub(super) fn has_server(&self) -> bool {
+    pub(crate) fn has_server(&self) -> bool {
         self.server.is_some()
     }
 
@@ -164,73 +160,43 @@ impl Mailer {
         self.undelivered.load(Relaxed)
     }
 
-    /// Sends each recipient a separate message, so that one rejected address does not affect others.
-    pub(super) async fn deliver_alarm(&self, alarm: &Alarm) {
-        let mut pending = Vec::from_iter(&alarm.emails);
-        for attempt in 0..DELIVERY_ATTEMPTS {
-            if attempt > 0 && !pending.is_empty() {
-                sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt - 1)).await;
-            }
-
-            for to in std::mem::take(&mut pending) {
-                let Err((error, is_permanent)) = self.send(alarm, to).await else {
-                    continue;
-                };
-                tracing::warn!(
-                    job = alarm.job,
-                    alarm = alarm.what,
-                    to,
-                    error,
-                    "cannot deliver a job alarm by email"
-                );
-
-                if is_permanent || attempt + 1 == DELIVERY_ATTEMPTS {
-                    self.undelivered.fetch_add(1, Relaxed);
-                } else {
-                    pending.push(to);
-                }
-            }
-        }
+    pub(super) fn count_undelivered(&self) {
+        self.undelivered.fetch_add(1, Relaxed);
     }
 
-    /// Returns the reason for a failure, and whether a retry is pointless.
-    async fn send(&self, alarm: &Alarm, to: &str) -> Result<(), (String, bool)> {
-        let permanent = |error: &dyn ToString| (error.to_string(), true);
-        let server = self
-            .server
-            .clone()
-            .ok_or_else(|| permanent(&"job.smtp_server is not set"))?;
+    async fn send_email(&self, email: Email<'_>) -> Result<(), DeliveryError> {
+        let rejected = |error: &dyn ToString| DeliveryError::Rejected(error.to_string());
+        let server = self.server.clone();
+        let server = server.ok_or_else(|| rejected(&"job.smtp_server is not set"))?;
 
+        let domain = server.from.email.domain();
+        let message_id = format!("<{}@{domain}>", diwan_core_auth::random_token());
         let message = Message::builder()
             .from(server.from.clone())
-            .to(to.parse().map_err(|error| permanent(&error))?)
-            .subject(format!("Job {}: {}", alarm.job, alarm.what))
-            .message_id(Some(format!(
-                "<{}@{}>",
-                diwan_core_auth::random_token(),
-                server.from.email.domain()
-            )))
+            .to(email.to.parse().map_err(|error| rejected(&error))?)
+            .subject(email.subject)
+            .message_id(Some(message_id))
             .header(ContentType::TEXT_PLAIN)
-            .body(alarm_email_body(alarm))
-            .map_err(|error| permanent(&error))?;
+            .body(email.text.to_owned())
+            .map_err(|error| rejected(&error))?;
 
         let _connection = server.connections.acquire().await;
         let sending = server.clone();
         let sent = tokio::task::spawn_blocking(move || sending.transport.send(&message)).await;
-        let sent = sent.map_err(|error| permanent(&error))?;
-        sent.map(drop)
-            .map_err(|error| (error.to_string(), error.is_permanent()))
+        match sent.map_err(|error| rejected(&error))? {
+            Ok(_) => Ok(()),
+            Err(error) if error.is_permanent() => Err(rejected(&error)),
+            Err(error) => Err(DeliveryError::Unavailable(error.to_string())),
+        }
     }
 }
 
-fn alarm_email_body(alarm: &Alarm) -> String {
-    let due = Timestamp::from_millisecond(alarm.due_ms.cast_signed()).unwrap_or_default();
-    let run = alarm
-        .run
-        .map(|run| format!("Run: {run}\n"))
-        .unwrap_or_default();
-    format!(
-        "Job: {}\nAlarm: {}\nDue: {due}\n{run}\n{}\n",
-        alarm.job, alarm.what, alarm.message
-    )
+impl MailService for Mailer {
+    fn is_address(&self, address: &str) -> bool {
+        is_address(address)
+    }
+
+    fn send<'a>(&'a self, email: Email<'a>) -> Task<'a, Result<(), DeliveryError>> {
+        Box::pin(self.send_email(email))
+    }
 }

@@ -147,6 +147,11 @@ impl Role for Config {
     }
 
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        let mailer = self.mailer()?;
+        if mailer.has_server() {
+            let _ = storage.metrics.mailer.set(std::sync::Arc::new(mailer));
+        }
+
         storage.host(GROUP, Scheduler::default(), move |node, options| {
             self.start(node, options)
         })

@@ -33,6 +33,15 @@ pub struct Alarm {
 }
 
 impl Scheduler {
+    /// Returns whether a failed delivery should be repeated. It should not if a later leader has
+    /// delivered the alarm. An old alarm also gives way while newer ones accumulate, so that one
+    /// dead webhook cannot fill the list of pending alarms.
+    pub(crate) fn should_retry_alarm(&self, alarm: &Alarm) -> bool {
+        let pending = &self.head.alarms;
+        pending.contains_key(&alarm.id)
+            && pending.range(alarm.id..).count() <= PENDING_ALARMS_MAX / 4
+    }
+
     /// Raises an alarm if the job has a webhook or an email address.
     pub(super) fn raise_alarm(
         &mut self,

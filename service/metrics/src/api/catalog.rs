@@ -2,20 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_core_promql::QueryError;
+use diwan_core_net::admission::TelemetryWork;
+
 use diwan_storage_tsdb::Selection;
+use diwan_wire_admin::metrics::NodeMetricsStatus;
 use diwan_wire_samples::key;
 use serde_json::{Map, Value, json};
 
-use super::query::Seconds;
-use super::response::TRUNCATED_WARNING;
+use super::response::{TRUNCATED_WARNING, write_json};
+use super::result_json::Seconds;
 use super::{ErrorResponse, Parameters, SuccessResponse};
 use crate::Metrics;
+use crate::evaluate::{QueryContext, to_query_error};
 use crate::peers::{FoundExemplar, PeerRequest};
 use crate::scrape::TargetReport;
+use crate::service::LARGEST_COUNT;
 
 /// Maximum number of series, label names or label values in a response.
 const ITEMS_MAX: usize = 100_000;
+/// The memory of such an item apart from its text.
+const ITEM_OVERHEAD_BYTES: usize = 64;
 /// Maximum number of exemplars from each node for each selector.
 const EXEMPLARS_MAX: usize = 5_000;
 
@@ -67,35 +73,33 @@ impl Metrics {
             ));
         }
 
-        let result = self.run_query(
-            &self.evaluators,
-            self.options.query_timeout,
-            move |context| {
-                let mut keys = BTreeSet::new();
-                for matchers in parameters
-                    .selectors()
-                    .map_err(|failure| QueryError::Invalid(failure.message))?
-                {
-                    context.scan(
-                        &Selection::new(&matchers, range_ms.clone()),
-                        false,
-                        |cursor| {
-                            keys.extend(cursor.key().map(str::to_owned));
-                            Ok(keys.len() <= limit)
-                        },
-                    )?;
-                }
+        let selectors = parameters.selectors()?;
+        let read_keys = move |context: &QueryContext<'_>| {
+            let mut keys = BTreeSet::new();
+            let mut bytes = 0;
+            for matchers in selectors {
+                let selection = Selection::new(&matchers, range_ms.clone());
+                context.scan(&selection, false, |cursor| {
+                    let key = cursor.key().unwrap_or_default();
+                    bytes += key.len() + ITEM_OVERHEAD_BYTES;
+                    context.reserve_result(bytes)?;
+                    keys.insert(key.to_owned());
+                    Ok(keys.len() <= limit)
+                })?;
+            }
 
-                let mut warnings = context.warnings.take();
-                let keys = truncate_with_warning(keys, limit, &mut warnings);
-                Ok(SuccessResponse::new(
-                    &Vec::from_iter(keys.iter().map(|key| labels_of_key(key))),
-                    warnings,
-                ))
-            },
-        );
+            let mut warnings = context.warnings.take();
+            let keys = truncate_with_warning(keys, limit, &mut warnings);
+            let write_labels =
+                |key: String, out: &mut Vec<u8>| write_json(&labels_of_key(&key), out);
+            Ok(SuccessResponse::list(keys, write_labels, warnings)
+                .holding(context.take_memory(bytes)))
+        };
 
-        Ok(result.await?)
+        let timeout = self.options.query_timeout;
+        Ok(self
+            .run_query(&self.evaluators, TelemetryWork::Query, timeout, read_keys)
+            .await?)
     }
 
     /// Lists the values of the label `name`, or without it the names of labels.
@@ -134,10 +138,16 @@ impl Metrics {
             }
         }
 
-        Ok(SuccessResponse::new(
-            &truncate_with_warning(distinct_items, limit, &mut warnings),
-            warnings,
-        ))
+        let items = truncate_with_warning(distinct_items, limit, &mut warnings);
+        let mut memory = self.reserve_memory(TelemetryWork::Query);
+        let bytes = items
+            .iter()
+            .map(|item| item.len() + ITEM_OVERHEAD_BYTES)
+            .sum();
+        memory.grow_to(bytes).map_err(to_query_error)?;
+
+        let write_item = |item: String, out: &mut Vec<u8>| write_json(&item, out);
+        Ok(SuccessResponse::list(items, write_item, warnings).holding(memory))
     }
 
     pub(super) async fn list_exemplars(
@@ -197,6 +207,37 @@ impl Metrics {
         ))
     }
 
+    /// Lists the metrics and jobs with the most series. A series counts once for each node that has it.
+    pub(super) async fn list_cardinalities(&self) -> Result<SuccessResponse, ErrorResponse> {
+        let (nodes, warnings) = self
+            .gather_from_all_nodes::<NodeMetricsStatus>(PeerRequest::Status)
+            .await;
+        let largest =
+            |prefix: &str, counts_of: fn(&NodeMetricsStatus) -> &BTreeMap<String, u64>| {
+                let mut totals = BTreeMap::<&str, u64>::new();
+                for (name, count) in nodes.iter().flat_map(|(_, status)| counts_of(status)) {
+                    *totals.entry(name).or_default() += count;
+                }
+
+                let mut totals = Vec::from_iter(totals);
+                totals.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+                let entries = totals.into_iter().take(LARGEST_COUNT);
+                Value::from_iter(entries.map(
+                    |(name, count)| json!({ "name": format!("{prefix}{name}"), "value": count }),
+                ))
+            };
+
+        let series: u64 = nodes.iter().map(|(_, status)| status.series).sum();
+        let statistics = json!({
+            "headStats": { "numSeries": series },
+            "seriesCountByMetricName": largest("", |status| &status.largest),
+            "labelValueCountByLabelName": largest("", |status| &status.largest_labels),
+            "seriesCountByLabelValuePair": largest("job=", |status| &status.largest_jobs),
+            "memoryInBytesByLabelName": [],
+        });
+        Ok(SuccessResponse::new(&statistics, warnings))
+    }
+
     pub(super) async fn list_scrape_targets(
         &self,
         parameters: &Parameters,
@@ -207,17 +248,30 @@ impl Metrics {
         let mut active = Vec::from_iter(responses.into_iter().flat_map(|(_, reports)| reports));
 
         let pool = parameters.get("scrapePool");
-        active.retain(|report| {
-            parameters.get("state") != Some("dropped")
-                && pool.is_none_or(|pool| report.scrape_pool == pool)
-        });
+        let is_listed = |other_state: &str, name: &str| {
+            parameters.get("state") != Some(other_state) && pool.is_none_or(|pool| name == pool)
+        };
+        active.retain(|report| is_listed("dropped", &report.scrape_pool));
         active.sort_by(|left, right| {
             (&left.scrape_pool, &left.scrape_url).cmp(&(&right.scrape_pool, &right.scrape_url))
         });
 
+        let discovery = self.targets.lock().discovery.clone();
+        let dropped = discovery
+            .dropped
+            .iter()
+            .filter(|(name, _)| is_listed("active", name));
+        let dropped =
+            dropped.map(|(name, labels)| json!({ "discoveredLabels": labels, "scrapePool": name }));
+
+        let targets = json!({
+            "activeTargets": active,
+            "droppedTargets": Vec::from_iter(dropped),
+            "droppedTargetCounts": discovery.dropped_counts,
+        });
         Ok(SuccessResponse::new(
-            &json!({ "activeTargets": active, "droppedTargets": [], "droppedTargetCounts": {} }),
-            warnings,
+            &targets,
+            warnings.into_iter().chain(discovery.errors),
         ))
     }
 }

@@ -8,6 +8,7 @@ mod parameters;
 mod query;
 mod remote;
 mod response;
+mod result_json;
 mod write;
 
 use axum::Router;
@@ -15,6 +16,8 @@ use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::routing::{get, post};
+use diwan_core_http::server::accepts_gzip;
+use diwan_core_promql::Query;
 use serde_json::json;
 
 use crate::Metrics;
@@ -47,9 +50,9 @@ impl Metrics {
                            uri: Uri,
                            headers: HeaderMap,
                            body: Bytes| {
-            metrics
-                .handle_prometheus_route(&route, Parameters::new(&uri, &headers, &body))
-                .await
+            let parameters = Parameters::new(&uri, &headers, &body);
+            let SuccessResponse(json) = metrics.handle_prometheus_route(&route, parameters).await?;
+            Ok::<_, ErrorResponse>(json.into_response(accepts_gzip(&headers)).await)
         };
         Router::new()
             .route("/api/v1/{*route}", get(serve).post(serve))
@@ -76,17 +79,22 @@ impl Metrics {
             .contains(&route);
 
         if let Some(remote) = self.options.remote_query.as_ref().filter(|_| reads_samples) {
-            return remote::forward_query(
-                remote,
-                (route, label),
-                &parameters,
-                self.options.query_timeout,
-            )
-            .await;
+            let response = self
+                .forward_query(remote, (route, label), &parameters)
+                .await?;
+            return Ok(response.into());
         }
 
         match route {
-            "query" | "query_range" => self.handle_query(parameters, route == "query_range").await,
+            "query" => Ok(self.evaluate_request(parameters, false).await?.into()),
+            "query_range" => Ok(self.evaluate_request(parameters, true).await?.into()),
+            "format_query" => {
+                let formatted = Query::format(parameters.get("query").unwrap_or_default());
+                let formatted =
+                    formatted.map_err(|error| ErrorResponse::invalid_parameter("query", error))?;
+                Ok(SuccessResponse::new(&formatted, []))
+            }
+            "status/tsdb" => self.list_cardinalities().await,
             "query_exemplars" => self.list_exemplars(&parameters).await,
             "series" => self.list_series(parameters).await,
             _ if reads_samples => self.list_labels(&parameters, label).await,

@@ -2,103 +2,59 @@
 
 use std::time::Duration;
 
+use diwan_core_net::admission::{TelemetryMemory, TelemetryWork};
 use diwan_core_promql::{
-    Annotation, Labels, QueryError, QueryOutcome, Sample, Series, Value, format_value,
+    Annotation, QueryError, QueryOutcome, Sample, Series, Value, format_value,
 };
-use serde::ser::SerializeMap as _;
-use serde::{Serialize, Serializer};
+use serde_json::json;
 
 use super::response::TRUNCATED_WARNING;
+use super::result_json::{Seconds, write_matrix_series, write_vector_series};
 use super::{ErrorResponse, Parameters, SuccessResponse};
 use crate::Metrics;
 use crate::evaluate::EvaluationTimes;
 use crate::service::now_ms;
 
-/// A time that is serialised as seconds, without a fraction if it has none.
-pub(crate) struct Seconds(pub(crate) i64);
+/// The approximate memory of a series in a result, without its samples and the text of its labels.
+const SERIES_OVERHEAD_BYTES: usize = 256;
 
-impl Serialize for Seconds {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.0 % 1_000 {
-            0 => serializer.serialize_i64(self.0 / 1_000),
-            _ => serializer.serialize_f64(self.0 as f64 / 1e3),
-        }
-    }
+/// A result with the memory that is reserved for it.
+pub(super) struct EvaluatedQuery {
+    pub(super) outcome: QueryOutcome,
+    /// The time of the last evaluation.
+    pub(super) time_ms: i64,
+    pub(super) memory: TelemetryMemory,
 }
 
-fn format_point(sample: &Sample) -> (Seconds, String) {
-    (Seconds(sample.time_ms), format_value(sample.value))
+fn series_bytes(series: &Series) -> usize {
+    SERIES_OVERHEAD_BYTES
+        + series.labels.text_bytes()
+        + series.samples.capacity() * size_of::<Sample>()
 }
 
-/// Serialises a part of a result without copying it.
-struct SerializeRef<'a, T: ?Sized>(&'a T);
+impl From<EvaluatedQuery> for SuccessResponse {
+    fn from(query: EvaluatedQuery) -> Self {
+        let QueryOutcome { value, annotations } = query.outcome;
+        let result_start = |kind: &str| format!(r#"{{"resultType":"{kind}","result":["#);
 
-impl Serialize for SerializeRef<'_, Labels> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter())
-    }
-}
-
-impl Serialize for SerializeRef<'_, [Sample]> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(format_point))
-    }
-}
-
-#[derive(Serialize)]
-struct ResultRow<'a> {
-    metric: SerializeRef<'a, Labels>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<(Seconds, String)>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    values: Option<SerializeRef<'a, [Sample]>>,
-}
-
-fn result_rows(series: &[Series], is_matrix: bool) -> Vec<ResultRow<'_>> {
-    let rows = series.iter().map(|series| ResultRow {
-        metric: SerializeRef(&series.labels),
-        value: series
-            .samples
-            .first()
-            .filter(|_| !is_matrix)
-            .map(format_point),
-        values: is_matrix.then_some(SerializeRef(&series.samples[..])),
-    });
-    rows.collect()
-}
-
-/// A result with the time of its evaluation.
-struct TimedResult(Value, i64);
-
-impl Serialize for TimedResult {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        fn serialize_typed_result<S: Serializer>(
-            serializer: S,
-            kind: &str,
-            result: impl Serialize,
-        ) -> Result<S::Ok, S::Error> {
-            let mut map = serializer.serialize_map(None)?;
-            map.serialize_entry("resultType", kind)?;
-            map.serialize_entry("result", &result)?;
-            map.end()
-        }
-
-        match &self.0 {
-            Value::Scalar(value) => serialize_typed_result(
-                serializer,
-                "scalar",
-                (Seconds(self.1), format_value(*value)),
-            ),
-            Value::String(text) => {
-                serialize_typed_result(serializer, "string", (Seconds(self.1), text))
-            }
+        let (kind, text) = match value {
+            Value::Scalar(number) => ("scalar", format_value(number)),
+            Value::String(text) => ("string", text),
             Value::Vector(series) => {
-                serialize_typed_result(serializer, "vector", result_rows(series, false))
+                let frame = [&*result_start("vector"), "]}"];
+                return Self::streamed(frame, series, write_vector_series, annotations)
+                    .holding(query.memory);
             }
             Value::Matrix(series) => {
-                serialize_typed_result(serializer, "matrix", result_rows(series, true))
+                let frame = [&*result_start("matrix"), "]}"];
+                return Self::streamed(frame, series, write_matrix_series, annotations)
+                    .holding(query.memory);
             }
-        }
+        };
+
+        let point = vec![json!(Seconds(query.time_ms)), json!(text)];
+        let write_part = |part, out: &mut Vec<u8>| super::response::write_json(&part, out);
+        Self::streamed([&result_start(kind), "]}"], point, write_part, annotations)
     }
 }
 
@@ -123,11 +79,11 @@ fn evaluation_times(
 }
 
 impl Metrics {
-    pub(super) async fn handle_query(
+    pub(super) async fn evaluate_request(
         &self,
         parameters: Parameters,
         is_range: bool,
-    ) -> Result<SuccessResponse, ErrorResponse> {
+    ) -> Result<EvaluatedQuery, ErrorResponse> {
         let times = evaluation_times(&parameters, is_range)?;
         let limit = parameters.limit()?;
         let requested_timeout = parameters
@@ -137,31 +93,37 @@ impl Metrics {
             .unwrap_or(Duration::MAX)
             .min(self.options.query_timeout);
 
-        let result = self.run_query(&self.evaluators, timeout, move |context| {
-            let query = parameters
-                .parse_query()
-                .map_err(|it| QueryError::Invalid(it.message))?;
-            let QueryOutcome {
-                mut value,
-                mut annotations,
-            } = context.evaluate(&query, times)?;
+        let result = self.run_query(
+            &self.evaluators,
+            TelemetryWork::Query,
+            timeout,
+            move |context| {
+                let query = parameters.parse_query();
+                let query = query.map_err(|error| QueryError::Invalid(error.message))?;
+                let mut outcome = context.evaluate(&query, times)?;
 
-            if let Value::Vector(series) | Value::Matrix(series) = &mut value
-                && series.len() > limit
-            {
-                series.truncate(limit);
-                annotations.insert(Annotation::Warning(TRUNCATED_WARNING.to_owned()));
-            }
+                let mut result_bytes = 0;
+                if let Value::Vector(series) | Value::Matrix(series) = &mut outcome.value {
+                    if series.len() > limit {
+                        series.truncate(limit);
+                        outcome
+                            .annotations
+                            .insert(Annotation::Warning(TRUNCATED_WARNING.to_owned()));
+                    }
+                    result_bytes = series.iter().map(series_bytes).sum();
+                }
 
-            let (EvaluationTimes::Instant(time_ms)
-            | EvaluationTimes::Range {
-                end_ms: time_ms, ..
-            }) = times;
-            Ok(SuccessResponse::with_annotations(
-                &TimedResult(value, time_ms),
-                annotations,
-            ))
-        });
+                let time_ms = match times {
+                    EvaluationTimes::Instant(time_ms) => time_ms,
+                    EvaluationTimes::Range { end_ms, .. } => end_ms,
+                };
+                Ok(EvaluatedQuery {
+                    outcome,
+                    time_ms,
+                    memory: context.take_memory(result_bytes),
+                })
+            },
+        );
 
         Ok(result.await?)
     }

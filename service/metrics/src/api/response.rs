@@ -3,9 +3,10 @@
 use std::fmt::Display;
 
 use axum::Json;
-use axum::body::Bytes;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use diwan_core_http::server::StreamedJson;
+use diwan_core_net::admission::TelemetryMemory;
 use diwan_core_promql::{Annotation, QueryError};
 use serde::Serialize;
 use serde_json::json;
@@ -14,48 +15,79 @@ use serde_json::json;
 pub(crate) const TRUNCATED_WARNING: &str = "results truncated due to limit";
 
 /// The JSON body of a successful response.
-pub(crate) struct SuccessResponse(pub(crate) Bytes);
+pub(crate) struct SuccessResponse(pub(crate) StreamedJson);
 
-impl SuccessResponse {
-    pub(crate) fn new(data: &impl Serialize, warnings: impl IntoIterator<Item = String>) -> Self {
-        Self::with_annotations(data, warnings.into_iter().map(Annotation::Warning))
-    }
-
-    pub(crate) fn with_annotations(
-        data: &impl Serialize,
-        annotations: impl IntoIterator<Item = Annotation>,
-    ) -> Self {
-        #[derive(Serialize)]
-        struct Envelope<'a, T> {
-            status: &'static str,
-            data: &'a T,
-            #[serde(skip_serializing_if = "Vec::is_empty")]
-            warnings: Vec<String>,
-            #[serde(skip_serializing_if = "Vec::is_empty")]
-            infos: Vec<String>,
-        }
-
-        let mut envelope = Envelope {
-            status: "success",
-            data,
-            warnings: Vec::new(),
-            infos: Vec::new(),
-        };
-
-        for annotation in annotations {
-            match annotation {
-                Annotation::Warning(text) => envelope.warnings.push(text),
-                Annotation::Info(text) => envelope.infos.push(text),
-            }
-        }
-
-        Self(serde_json::to_vec(&envelope).unwrap_or_default().into())
-    }
+/// Appends a value whose serialisation cannot fail.
+pub(super) fn write_json(value: &impl Serialize, out: &mut Vec<u8>) {
+    let _ = serde_json::to_writer(out, value);
 }
 
-impl IntoResponse for SuccessResponse {
-    fn into_response(self) -> Response {
-        ([(header::CONTENT_TYPE, "application/json")], self.0).into_response()
+/// Returns the text of the envelope that follows its data.
+fn envelope_end(annotations: impl IntoIterator<Item = Annotation>) -> Vec<u8> {
+    let mut warnings = Vec::new();
+    let mut infos = Vec::new();
+    for annotation in annotations {
+        match annotation {
+            Annotation::Warning(text) => warnings.push(text),
+            Annotation::Info(text) => infos.push(text),
+        }
+    }
+
+    let mut end = Vec::new();
+    for (key, texts) in [(r#","warnings":"#, warnings), (r#","infos":"#, infos)] {
+        if !texts.is_empty() {
+            end.extend(key.as_bytes());
+            write_json(&texts, &mut end);
+        }
+    }
+    end.push(b'}');
+    end
+}
+
+impl SuccessResponse {
+    /// Returns a response with a small amount of data.
+    pub(crate) fn new(data: &impl Serialize, warnings: impl IntoIterator<Item = String>) -> Self {
+        let mut text = Vec::new();
+        write_json(data, &mut text);
+        let write_text = |mut text: Vec<u8>, out: &mut Vec<u8>| out.append(&mut text);
+        let annotations = warnings.into_iter().map(Annotation::Warning);
+        Self::streamed(["", ""], vec![text], write_text, annotations)
+    }
+
+    /// Returns a response whose data is a list.
+    pub(crate) fn list<T: Send + 'static>(
+        items: Vec<T>,
+        write_item: impl FnMut(T, &mut Vec<u8>) + Send + 'static,
+        warnings: impl IntoIterator<Item = String>,
+    ) -> Self {
+        Self::streamed(
+            ["[", "]"],
+            items,
+            write_item,
+            warnings.into_iter().map(Annotation::Warning),
+        )
+    }
+
+    /// Returns a response whose data consists of `before`, the items with commas, and `after`.
+    pub(crate) fn streamed<T: Send + 'static>(
+        [before, after]: [&str; 2],
+        items: Vec<T>,
+        write_item: impl FnMut(T, &mut Vec<u8>) + Send + 'static,
+        annotations: impl IntoIterator<Item = Annotation>,
+    ) -> Self {
+        let start = format!(r#"{{"status":"success","data":{before}"#);
+        let end = [after.as_bytes(), &envelope_end(annotations)].concat();
+        Self(StreamedJson::list(
+            start.into(),
+            items.into_iter(),
+            write_item,
+            end,
+        ))
+    }
+
+    /// Keeps the memory of the data reserved until it has been sent.
+    pub(crate) fn holding(self, memory: TelemetryMemory) -> Self {
+        Self(self.0.holding(memory))
     }
 }
 
@@ -85,7 +117,7 @@ impl From<QueryError> for ErrorResponse {
     fn from(error: QueryError) -> Self {
         let status = match error {
             QueryError::Invalid(_) | QueryError::Unsupported(_) => StatusCode::BAD_REQUEST,
-            QueryError::Cancelled => StatusCode::SERVICE_UNAVAILABLE,
+            QueryError::Cancelled | QueryError::Busy(_) => StatusCode::SERVICE_UNAVAILABLE,
             QueryError::Storage(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::UNPROCESSABLE_ENTITY,
         };

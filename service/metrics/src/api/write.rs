@@ -7,6 +7,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use diwan_core_http::server::{DecompressError, content_encoding, decompress, otlp_error};
+use diwan_core_net::admission::TelemetryMemory;
 use diwan_service_role::SamplesError;
 use diwan_wire_otlp::Encoding;
 use diwan_wire_samples::remote_write;
@@ -15,11 +16,13 @@ use crate::Metrics;
 use crate::ingest::from_decode_error;
 
 const SOURCE: &str = "remote_write";
+/// The usual memory of a request while it is decoded, as a multiple of its decompressed size.
+const REQUEST_EXPANSION: usize = 3;
 const V2_MESSAGE_TYPE: &str = "io.prometheus.write.v2.Request";
 
 fn from_decompress_error(error: DecompressError) -> SamplesError {
     match error {
-        DecompressError::TooLarge => SamplesError::TooLarge(error.to_string()),
+        DecompressError::TooLarge(_) => SamplesError::TooLarge(error.to_string()),
         DecompressError::Malformed(reason) => SamplesError::Malformed(reason),
     }
 }
@@ -66,19 +69,18 @@ pub(super) async fn handle_remote_write(
         .filter(|encoding| !encoding.is_empty())
         .unwrap_or("snappy")
         .to_owned();
-    let decode = move || {
-        decode(&decompress(&encoding, body).map_err(from_decompress_error)?)
-            .map_err(from_decode_error)
+    let decode = move |memory: &mut TelemetryMemory| {
+        let request = decompress(&encoding, body).map_err(from_decompress_error)?;
+        memory.grow_to(REQUEST_EXPANSION * request.len())?;
+        Ok((decode(&request).map_err(from_decode_error)?, ()))
     };
 
     let store = async {
-        let batch = metrics.run_decoder(SOURCE, decode).await?;
-        let samples = batch.sample_count() as u64 + batch.drops.total();
-        let exemplars = batch.exemplar_count();
-        metrics
-            .store_batch(SOURCE, batch)
-            .await
-            .map(|drops| (samples - drops.total(), exemplars, drops))
+        let (decoded, ()) = metrics.run_decoder(SOURCE, decode).await?;
+        let samples = decoded.batch.sample_count() as u64 + decoded.batch.drops.total();
+        let exemplars = decoded.batch.exemplar_count();
+        let drops = metrics.store_batch(SOURCE, decoded.batch).await?;
+        Ok((samples - drops.total(), exemplars, drops))
     };
 
     match store.await {

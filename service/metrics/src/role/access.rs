@@ -7,13 +7,13 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use diwan_core_auth::{Login, Role, bearer_token, check_shared_token};
-use diwan_core_http::server::otlp_error;
+use diwan_core_http::server::{CorsPolicy, otlp_error};
 use diwan_service_role::Node;
 use diwan_service_role::settings::ConfigError;
 
 use super::settings::Config;
 use crate::Metrics;
-use crate::api::{ErrorResponse, OTLP_PATH};
+use crate::api::{ErrorResponse, OTLP_PATH, WRITE_PATH};
 
 fn rejection_response(status: StatusCode, message: &str) -> Response {
     ErrorResponse::new(status, message).into_response()
@@ -47,9 +47,16 @@ pub(super) fn guarded_routes(
     };
 
     let login = Login::for_cluster_users(&node.users, settings.login);
-    Ok(Router::new()
+    let cors = CorsPolicy {
+        origins: settings.cors_origins.clone(),
+        covers_path: |path| ![WRITE_PATH, OTLP_PATH].contains(&path),
+        methods: "GET, POST",
+        allows_credentials: false,
+    };
+    let routes = Router::new()
         .route("/-/healthy", get("Diwan is healthy.\n"))
         .route("/-/ready", get("Diwan is ready.\n"))
         .merge(metrics.write_routes().route_layer(from_fn(require_token)))
-        .merge(login.require_role(Role::Viewer, rejection_response, metrics.query_routes())))
+        .merge(login.require_role(Role::Viewer, rejection_response, metrics.query_routes()));
+    Ok(cors.apply(routes))
 }

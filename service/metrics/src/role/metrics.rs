@@ -33,6 +33,11 @@ pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
             "Corrupt blocks and log records found",
             status.corrupt,
         ),
+        (
+            "discovery_errors",
+            "Lookups and targets of prometheus.yml that currently fail",
+            status.discovery_errors.len() as u64,
+        ),
         ("samples_stored_total", "Samples stored", status.stored),
     ];
     readings.add_all("diwan_metrics_", figures);

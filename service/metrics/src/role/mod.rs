@@ -18,7 +18,7 @@ use diwan_service_role::{
 };
 
 use crate::api::{OTLP_PATH, WRITE_PATH};
-use crate::rules::{self, RuleIntervals, UnopenedLog};
+use crate::rules::{self, NotificationContext, RuleIntervals, UnopenedLog};
 use crate::{Metrics, Peers};
 use settings::Config;
 
@@ -27,6 +27,8 @@ const LISTEN_KEY: &str = "metrics.listen";
 const PEERS_CLASS: &str = "diwan.metrics";
 /// Timeout of a request to another node. After it, the result is marked as incomplete.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of a request that rewrites blocks.
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
@@ -83,6 +85,7 @@ impl Config {
             own_name: node.name.clone(),
             others: node.watch_other_nodes(),
             caller: node.cluster.caller(PEERS_CLASS, CALL_TIMEOUT),
+            maintenance_caller: node.cluster.caller(PEERS_CLASS, MAINTENANCE_TIMEOUT),
         };
         let metrics = Metrics::open(self.options(directory)?, peers)
             .await
@@ -101,13 +104,16 @@ impl Config {
             evaluation_ms: self.evaluation_interval_ms as i64,
             probe: scrape.interval,
         };
-        tokio::spawn(log.run(metrics.clone(), node.clone(), intervals));
+        let console_url = self.external_url.as_ref().unwrap_or(&node.console_url);
+        let context = NotificationContext {
+            console_url: format!("{}/", console_url.trim_end_matches('/')),
+            mailer: node.metrics.mailer.get().cloned(),
+            chat_proxy: self.parse_chat_proxy()?,
+        };
+        tokio::spawn(log.run(metrics.clone(), node.clone(), intervals, context));
 
         metrics.scrape_self(node.metrics.clone(), scrape.interval);
-        if !(scrape.targets.is_empty() && scrape.services.is_empty() && scrape.metadata.is_empty())
-        {
-            tokio::spawn(metrics.clone().run_scraping(scrape, node.registry.clone()));
-        }
+        tokio::spawn(metrics.clone().run_scraping(scrape, node.registry.clone()));
 
         // A node that existed before this role must not take the port from a Prometheus on its host.
         if !node.is_upgraded || node.ports.is_configured(LISTEN_KEY) {

@@ -7,7 +7,7 @@ use diwan_service_role::Alarm;
 use diwan_wire_admin::alerts::{
     ReceiverList, ReceiverSettings, RuleFile, RuleList, RulesReport, TestResult,
 };
-use diwan_wire_admin::routes::alerts as routes;
+use diwan_wire_admin::routes::{alerts as routes, metrics as store_routes};
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, Revision};
 
@@ -15,12 +15,12 @@ use super::catalog::{BUILTIN, BUILTIN_TEXT, is_builtin};
 use super::notify::receiver::Receiver;
 use super::notify::standalone_alert;
 use super::state::{Command, Notification, Rejection, RulesLedger, StoredFile};
-use super::{RuleError, check_rule_file, lists};
+use super::{RuleError, check_rule_file, lists, prometheus_file, silences};
 use crate::Metrics;
 
 const NAME_BYTES_MAX: usize = 128;
 /// Maximum wait for the leader's confirmation that this node's copy of the log is current.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl From<RuleError> for ApiError {
     fn from(error: RuleError) -> Self {
@@ -45,10 +45,19 @@ impl Metrics {
             .bind(routes::ENABLE_ALERT, enable_alert)
             .bind(routes::LIST_ALERTS, lists::list_alerts)
             .bind(routes::LIST_RULE_SUMMARIES, lists::list_rule_summaries)
+            .bind(routes::LIST_SILENCES, silences::list_silences)
+            .bind(routes::CREATE_SILENCE, silences::create_silence)
+            .bind(routes::DELETE_SILENCE, silences::delete_silence)
             .bind(routes::LIST_RECEIVERS, list_receivers)
             .bind(routes::PUT_RECEIVER, put_receiver)
             .bind(routes::DELETE_RECEIVER, delete_receiver)
             .bind(routes::TEST_RECEIVER, test_receiver)
+            .bind(store_routes::GET_PROMETHEUS_FILE, prometheus_file::get_file)
+            .bind(store_routes::PUT_PROMETHEUS_FILE, prometheus_file::put_file)
+            .bind(
+                store_routes::DELETE_PROMETHEUS_FILE,
+                prometheus_file::delete_file,
+            )
             .into_router()
     }
 }
@@ -76,14 +85,14 @@ fn editable_file_name(call: &ApiRequest) -> Result<String, ApiError> {
     }
 }
 
-async fn submit_change(metrics: &Metrics, command: Command) -> Reply<Revision> {
+pub(super) async fn submit_change(metrics: &Metrics, command: Command) -> Reply<Revision> {
     Ok(Json(Revision {
         revision: metrics.rules.submit(command).await?,
     }))
 }
 
 /// Looks up an item in this node's copy of the log. Without a leader, the copy can be outdated.
-async fn find_in_ledger<T>(
+pub(super) async fn find_in_ledger<T>(
     metrics: &Metrics,
     description: String,
     find: impl FnOnce(&RulesLedger) -> Option<T>,
@@ -200,8 +209,10 @@ async fn put_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
     let name = validated_name(&call)?;
     let settings = serde_json::from_slice::<ReceiverSettings>(&call.body).map_err(invalid_body)?;
 
-    // The receiver is built only to validate the settings before they are stored.
-    Receiver::new(&name, settings.clone()).map_err(ApiError::invalid)?;
+    // The receiver is built only to validate the settings, which needs the member's mailer.
+    metrics.rules.member()?;
+    Receiver::new(&name, settings.clone(), metrics.notification_context())
+        .map_err(ApiError::invalid)?;
 
     submit_change(
         &metrics,
@@ -231,7 +242,8 @@ async fn test_receiver(metrics: Metrics, call: ApiRequest) -> Reply<TestResult> 
         Some(it.receivers.get(&name)?.settings.clone())
     })
     .await?;
-    let receiver = Receiver::new(&name, settings).map_err(ApiError::invalid)?;
+    let receiver = Receiver::new(&name, settings, metrics.notification_context())
+        .map_err(ApiError::invalid)?;
 
     let alarm = Alarm::new(
         &[
@@ -241,12 +253,8 @@ async fn test_receiver(metrics: Metrics, call: ApiRequest) -> Reply<TestResult> 
         "This is a test notification",
     );
 
-    let result = receiver
-        .send(&[&Notification {
-            alert: standalone_alert(alarm),
-            resolved_ms: None,
-        }])
-        .await;
+    let notification = Notification::new(standalone_alert(alarm), None);
+    let result = receiver.send(&[notification]).await;
     Ok(Json(TestResult {
         error: result.err().map(|it| it.to_string()),
     }))

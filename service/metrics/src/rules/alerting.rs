@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use diwan_core_promql::{METRIC_NAME, format_value};
+use diwan_core_promql::{FalseResultRisk, GapSensitivity, METRIC_NAME, format_value};
 
 use super::RuleError;
 use super::file::AlertingFields;
@@ -33,6 +33,18 @@ pub(super) struct TrackedAlerts {
     /// The alerts, with the value and annotations of the last evaluation.
     pub(super) alerts: Alerts,
     observations: BTreeMap<u64, LastObservation>,
+    /// The alerts that would be firing if the samples of all nodes were available.
+    pub(super) withheld: BTreeSet<u64>,
+    /// The first and the last evaluation of the most recent period in which nodes were missing.
+    gap_ms: Option<(i64, i64)>,
+}
+
+/// The circumstances of one evaluation of a rule.
+pub(super) struct EvaluationScope<'a> {
+    pub(super) time_ms: i64,
+    /// The nodes whose samples the result lacks.
+    pub(super) missing_nodes: &'a BTreeSet<String>,
+    pub(super) sensitivity: GapSensitivity,
 }
 
 /// Shortens the values so that they fit in [`PAIRS_BYTES_MAX`]. Short values are kept whole.
@@ -105,23 +117,68 @@ pub(super) fn instantiate_alerts(
 }
 
 impl TrackedAlerts {
-    /// Returns the alerts after an evaluation at `time_ms`, to which the `missing_nodes` nodes did
-    /// not contribute. `logged` are the alerts in the log, and `current` are those in the result.
+    /// Returns the period in which nodes were missing, unless it has ended long enough ago for
+    /// their senders to have caught up.
+    fn current_gap_ms(&self, scope: &EvaluationScope<'_>) -> Option<(i64, i64)> {
+        let recent_gap = self
+            .gap_ms
+            .filter(|(_, last_ms)| scope.time_ms - last_ms < GRACE_MS);
+        if scope.missing_nodes.is_empty() {
+            return recent_gap;
+        }
+        let first_ms = recent_gap.map_or(scope.time_ms, |(first_ms, _)| first_ms);
+        Some((first_ms, scope.time_ms))
+    }
+
+    /// Returns whether the gap alone could have made the rule's condition true.
+    fn is_result_doubtful(&self, scope: &EvaluationScope<'_>) -> bool {
+        let Some((first_ms, _)) = self.gap_ms else {
+            return false;
+        };
+        match scope.sensitivity.risk {
+            FalseResultRisk::None => false,
+            FalseResultRisk::Distortion => {
+                let gap_age_ms = scope.time_ms.abs_diff(first_ms);
+                !scope.missing_nodes.is_empty()
+                    && u128::from(gap_age_ms) < scope.sensitivity.period.as_millis()
+            }
+            FalseResultRisk::Absence => true,
+        }
+    }
+
+    /// Returns the alerts after an evaluation. `logged` are the alerts in the log, and `current`
+    /// are those in the result.
     pub(super) fn advance(
         &self,
         rule: &AlertingFields,
         logged: &Alerts,
         current: BTreeMap<u64, Alert>,
-        (time_ms, missing_nodes): (i64, &BTreeSet<String>),
+        scope: &EvaluationScope<'_>,
     ) -> Self {
-        let mut next = Self::default();
+        let EvaluationScope {
+            time_ms,
+            missing_nodes,
+            ..
+        } = *scope;
+        let mut next = Self {
+            gap_ms: self.current_gap_ms(scope),
+            ..Self::default()
+        };
+        let is_doubtful = next.is_result_doubtful(scope);
+
+        // An alert in the result fires once its duration has passed, unless a gap may have caused it.
         for (id, mut alert) in current {
             let previous = logged.get(&id);
             alert.active_ms = previous.map_or(time_ms, |logged_alert| logged_alert.active_ms);
-            let is_due = time_ms - alert.active_ms >= rule.for_ms;
-            alert.fired_ms = previous
-                .and_then(|logged_alert| logged_alert.fired_ms)
-                .or(is_due.then_some(time_ms));
+            alert.fired_ms = previous.and_then(|logged_alert| logged_alert.fired_ms);
+            if alert.fired_ms.is_none() && time_ms - alert.active_ms >= rule.for_ms {
+                if is_doubtful {
+                    next.withheld.insert(id);
+                } else {
+                    alert.fired_ms = Some(time_ms);
+                }
+            }
+
             next.alerts.insert(id, Arc::new(alert));
             next.observations.insert(
                 id,
@@ -132,6 +189,7 @@ impl TrackedAlerts {
             );
         }
 
+        // An alert that has left the result ends, unless a gap or `keep_firing_for` holds it.
         for (id, previous) in logged {
             if next.alerts.contains_key(id) {
                 continue;

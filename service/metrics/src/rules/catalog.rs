@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use diwan_core_promql::GapSensitivity;
+
 use super::file::{self, ParsedGroup, Rule};
+use super::silences::Silences;
 use super::state::{StoredFile, fingerprint};
 
 /// The name under which the built-in rules appear as a file.
@@ -59,7 +62,13 @@ pub(super) struct RuleCatalog {
     pub(super) groups: Vec<Arc<ActiveGroup>>,
     /// One message for each stored file that this release cannot parse.
     pub(super) warnings: Vec<String>,
+    pub(super) silences: Silences,
+    /// The expression of each alerting rule and the effect of missing samples on it, by its key.
+    pub(super) alert_expressions: BTreeMap<String, (String, GapSensitivity)>,
 }
+
+/// Number of levels of recording rules through which the effect of missing samples is followed.
+const RECORDING_DEPTH_MAX: usize = 4;
 
 /// Returns whether `name` is the name of a built-in alert.
 pub(super) fn is_builtin(name: &str) -> bool {
@@ -112,6 +121,54 @@ impl RuleCatalog {
             }
         }
 
+        catalog.analyse_expressions();
         catalog
+    }
+
+    /// Determines how missing samples affect each alert, also through the metrics that it reads
+    /// from recording rules.
+    fn analyse_expressions(&mut self) {
+        let rules = || {
+            self.groups
+                .iter()
+                .flat_map(|group| group.rules().map(move |rule| (group, rule)))
+        };
+
+        // Groups have no order, so each pass follows the recording rules by one more level.
+        let mut recorded = BTreeMap::<&str, GapSensitivity>::new();
+        for _ in 0..RECORDING_DEPTH_MAX {
+            let recording_rules = rules().filter(|(_, (_, rule))| rule.alerting.is_none());
+            recorded = recording_rules
+                .map(|(_, (_, rule))| {
+                    let sensitivity = rule
+                        .query
+                        .gap_sensitivity(&|name| recorded.get(name).copied());
+                    (&*rule.name, sensitivity)
+                })
+                .collect();
+        }
+
+        for (group, (key, rule)) in rules().filter(|(_, (_, rule))| rule.alerting.is_some()) {
+            // The built-in alerts are about the nodes, and must fire when one is missing.
+            let sensitivity = if group.file == BUILTIN {
+                GapSensitivity::default()
+            } else {
+                rule.query
+                    .gap_sensitivity(&|name| recorded.get(name).copied())
+            };
+            self.alert_expressions
+                .insert(key.to_owned(), (rule.expression.clone(), sensitivity));
+        }
+    }
+
+    pub(super) fn expression_of(&self, rule_key: &str) -> Option<&str> {
+        Some(&self.alert_expressions.get(rule_key)?.0)
+    }
+
+    pub(super) fn gap_sensitivity_of(&self, rule_key: &str) -> GapSensitivity {
+        let entry = self.alert_expressions.get(rule_key);
+        entry
+            .map(|(_, sensitivity)| *sensitivity)
+            .unwrap_or_default()
     }
 }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use diwan_core_net::admission::TelemetryWork;
 use diwan_core_promql::{Labels, METRIC_NAME, Query, STALE_MARKER, Sample, Value};
 use diwan_wire_samples::Batch;
 
 use super::RuleError;
-use super::alerting::{TrackedAlerts, instantiate_alerts};
-use super::catalog::ActiveGroup;
+use super::alerting::{EvaluationScope, TrackedAlerts, instantiate_alerts};
+use super::catalog::{ActiveGroup, RuleCatalog};
 use super::file::Rule;
 use super::leader::Leader;
 use super::state::{Alert, Alerts, Rejection, StringPairs, fingerprint};
@@ -65,14 +66,14 @@ impl LastEvaluation {
 /// One evaluation of a group.
 struct GroupEvaluation {
     group: Arc<ActiveGroup>,
-    revision: u64,
+    catalog: Arc<RuleCatalog>,
     time_ms: i64,
     /// The nodes that have not responded. Later rules of the round do not wait for them again.
     missing_nodes: BTreeSet<String>,
 }
 
 enum RuleOutput {
-    Samples(Batch),
+    Samples(Box<Batch>),
     Alerts(BTreeMap<u64, Alert>),
 }
 
@@ -138,7 +139,7 @@ fn evaluate_rule_query(
                 .map_err(|error| RuleError::Store(error.to_string()))?;
         }
 
-        return Ok(RuleOutput::Samples(batch));
+        return Ok(RuleOutput::Samples(Box::new(batch)));
     };
 
     let elements = evaluate_as_vector(
@@ -173,6 +174,8 @@ fn evaluate_rule_query(
         &TemplateEnvironment {
             time_ms,
             query: &query,
+            external_labels: &context.metrics.external_labels(),
+            external_url: &context.metrics.notification_context().console_url,
         },
     )
     .map(RuleOutput::Alerts)
@@ -205,11 +208,15 @@ fn series_keys(batch: &Batch) -> BTreeSet<String> {
 
 impl Leader {
     /// Evaluates a group at each interval. It never returns.
-    pub(super) async fn run_group(self: Arc<Self>, group: Arc<ActiveGroup>, revision: u64) {
+    pub(super) async fn run_group(
+        self: Arc<Self>,
+        group: Arc<ActiveGroup>,
+        catalog: Arc<RuleCatalog>,
+    ) {
         let interval_ms = group
             .group
             .interval_ms
-            .unwrap_or(self.intervals.evaluation_ms);
+            .unwrap_or_else(|| self.intervals.evaluation_ms_for(&self.host));
         // The times depend only on the group, so they stay regular when the leader changes.
         let offset_ms = (fingerprint(&StringPairs::from([(
             group.file.clone(),
@@ -230,48 +237,53 @@ impl Leader {
             tokio::time::sleep(Duration::from_millis((time_ms - now_ms) as u64)).await;
 
             let start = Instant::now();
-            let mut round = GroupEvaluation {
+            self.evaluate_group(GroupEvaluation {
                 group: group.clone(),
-                revision,
+                catalog: catalog.clone(),
                 time_ms,
                 missing_nodes: BTreeSet::new(),
+            })
+            .await;
+
+            let missed_intervals = start.elapsed().as_millis() as u64 / interval_ms as u64;
+            counters
+                .missed_evaluations
+                .fetch_add(missed_intervals, Relaxed);
+        }
+    }
+
+    /// Evaluates the rules of a group in order, and records the result of each.
+    async fn evaluate_group(&self, mut round: GroupEvaluation) {
+        let counters = &self.metrics.rules.counters;
+        let group = round.group.clone();
+
+        for (index, (key, rule)) in group.rules().enumerate() {
+            let start = Instant::now();
+            let error = match self.evaluate_rule(&mut round, index, key).await {
+                // The rules or the leader have changed, so this task is about to be replaced.
+                Err(RuleError::Rejected(Rejection::Outdated)) => return,
+                result => result.err().map(|error| error.to_string()),
             };
 
-            for (index, (key, rule)) in group.rules().enumerate() {
-                let start = Instant::now();
-                let error = match self.evaluate_rule(&mut round, index, key).await {
-                    Err(RuleError::Rejected(Rejection::Outdated)) => break,
-                    result => result.err().map(|error| error.to_string()),
-                };
+            let counter = match error {
+                Some(_) => &counters.failed_evaluations,
+                None => &counters.evaluations,
+            };
+            counter.fetch_add(1, Relaxed);
 
-                let counter = if error.is_some() {
-                    &counters.failed_evaluations
-                } else {
-                    &counters.evaluations
-                };
-                counter.fetch_add(1, Relaxed);
-
-                let mut rules = self.rules.lock();
-                let last_evaluation = rules.entry(key.to_owned()).or_default();
-                if let (None, Some(error)) = (&last_evaluation.error, &error) {
-                    tracing::warn!(
-                        file = group.file,
-                        rule = rule.name,
-                        error,
-                        "cannot evaluate a rule"
-                    );
-                }
-                (
-                    last_evaluation.time_ms,
-                    last_evaluation.duration,
-                    last_evaluation.error,
-                ) = (time_ms, start.elapsed(), error);
+            let mut rules = self.rules.lock();
+            let last_evaluation = rules.entry(key.to_owned()).or_default();
+            if let (None, Some(error)) = (&last_evaluation.error, &error) {
+                tracing::warn!(
+                    file = group.file,
+                    rule = rule.name,
+                    error,
+                    "cannot evaluate a rule"
+                );
             }
-
-            counters.missed_evaluations.fetch_add(
-                start.elapsed().as_millis() as u64 / interval_ms as u64,
-                Relaxed,
-            );
+            last_evaluation.time_ms = round.time_ms;
+            last_evaluation.duration = start.elapsed();
+            last_evaluation.error = error;
         }
     }
 
@@ -299,7 +311,12 @@ impl Leader {
         let output;
         (output, round.missing_nodes) = self
             .metrics
-            .run_query(&self.evaluators, self.metrics.options.query_timeout, read)
+            .run_query(
+                &self.evaluators,
+                TelemetryWork::Rule,
+                self.metrics.options.query_timeout,
+                read,
+            )
             .await?;
 
         let last_evaluation = self
@@ -319,15 +336,15 @@ impl Leader {
                     .get(key)
                     .cloned()
                     .unwrap_or_default();
-                tracked = Arc::new(tracked.advance(
-                    alerting,
-                    &logged,
-                    alerts,
-                    (round.time_ms, &round.missing_nodes),
-                ));
+                let scope = EvaluationScope {
+                    time_ms: round.time_ms,
+                    missing_nodes: &round.missing_nodes,
+                    sensitivity: round.catalog.gap_sensitivity_of(key),
+                };
+                tracked = Arc::new(tracked.advance(alerting, &logged, alerts, &scope));
                 self.record_transition(
                     key,
-                    (round.revision, round.time_ms),
+                    (round.catalog.revision, round.time_ms),
                     tracked.differences_from_log(&logged),
                 )
                 .await?;
@@ -340,7 +357,7 @@ impl Leader {
                 if !round.missing_nodes.is_empty() {
                     previous = Arc::default();
                 }
-                batch
+                *batch
             }
             (RuleOutput::Alerts(_), None) => Batch::default(),
         };

@@ -3,12 +3,12 @@
 //! Source of the format: prometheus/prometheus:model/rulefmt/rulefmt.go
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 
-use diwan_core_document::{Entry, Node, Value};
-use diwan_core_promql::{METRIC_NAME, Query, parse_duration_ms};
+use diwan_core_document::{Entry, Node};
+use diwan_core_promql::{METRIC_NAME, Query};
 
 use super::template::Template;
+use crate::yaml::{FileError, ObjectFields, ParseResult, error_at_line, parse_yaml, scalar_text};
 
 /// Maximum size of a rule file. It must fit in one entry of an external log store.
 pub(crate) const FILE_BYTES_MAX: usize = 256 << 10;
@@ -19,17 +19,7 @@ pub(super) const RULES_MAX: usize = 5_000;
 /// Maximum number of labels of a rule, and of its annotations.
 const LABELS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
-const INTERVAL_MS_MIN: i64 = 100;
-
-/// The first error in a rule file.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {message}")]
-pub struct RuleFileError {
-    pub line: u32,
-    pub message: String,
-}
-
-type ParseResult<T> = Result<T, RuleFileError>;
+pub(crate) const INTERVAL_MS_MIN: i64 = 100;
 
 /// Rules that are evaluated in order, at the same times.
 #[derive(Debug)]
@@ -64,108 +54,11 @@ pub(super) struct AlertingFields {
     pub(super) annotations: BTreeMap<String, Template>,
 }
 
-fn error_at_line(line: u32, message: impl Display) -> RuleFileError {
-    RuleFileError {
-        line,
-        message: message.to_string(),
-    }
-}
-
-/// The entries of a YAML object.
-struct ObjectFields<'a> {
-    line: u32,
-    entries: BTreeMap<&'a str, &'a Entry>,
-}
-
 impl<'a> ObjectFields<'a> {
-    fn new(node: &'a Node, description: &str) -> ParseResult<Self> {
-        let list = match &node.value {
-            Value::Map(entries) => &entries[..],
-            Value::Null => &[],
-            _ => {
-                return Err(error_at_line(
-                    node.line,
-                    format_args!("{description} must be an object, not {}", node.kind()),
-                ));
-            }
-        };
-
-        let mut entries = BTreeMap::new();
-        for entry in list {
-            // An entry from an earlier line was merged with `<<`, and may be overridden.
-            if entries
-                .insert(&*entry.key, entry)
-                .is_some_and(|old| old.line >= node.line)
-            {
-                return Err(error_at_line(
-                    entry.line,
-                    format_args!("the key `{:.100}` is repeated", entry.key),
-                ));
-            }
-        }
-
-        Ok(Self {
-            line: node.line,
-            entries,
-        })
-    }
-
-    /// Reads an object that may have only the given keys.
-    fn with_keys(node: &'a Node, description: &str, keys: &[&str]) -> ParseResult<Self> {
-        let fields = Self::new(node, description)?;
-        if let Some(Entry { key, line, .. }) = fields
-            .entries
-            .values()
-            .find(|entry| !keys.contains(&&*entry.key))
-        {
-            return Err(error_at_line(
-                *line,
-                format_args!(
-                    "unknown key `{key:.100}` in {description}: expected {}",
-                    keys.join(", ")
-                ),
-            ));
-        }
-
-        Ok(fields)
-    }
-
-    fn get(&self, key: &str) -> Option<&'a Entry> {
-        self.entries
-            .get(key)
-            .copied()
-            .filter(|entry| entry.node.value != Value::Null)
-    }
-
-    fn get_list(&self, key: &str) -> ParseResult<&'a [Node]> {
-        match self.get(key).map(|entry| (entry.line, &entry.node)) {
-            Some((line, node)) if !matches!(node.value, Value::List(_)) => Err(error_at_line(
-                line,
-                format_args!("`{key}` must be a list, not {}", node.kind()),
-            )),
-            present => Ok(present.map_or(&[], |(_, node)| node.items())),
-        }
-    }
-
     fn get_name(&self, key: &str) -> ParseResult<Option<&'a str>> {
         self.get(key)
             .map(|entry| validate_name(scalar_text(entry)?, entry.line))
             .transpose()
-    }
-
-    fn duration_ms(&self, key: &str) -> ParseResult<i64> {
-        let Some(entry) = self.get(key) else {
-            return Ok(0);
-        };
-        let text = scalar_text(entry)?;
-        let has_unit =
-            text == "0" || text.ends_with(|character: char| character.is_ascii_lowercase());
-        let message = || {
-            format!("`{key}`: expected a duration such as 30s or 1h30m instead of `{text:.100}`")
-        };
-        parse_duration_ms(text)
-            .filter(|_| has_unit)
-            .ok_or_else(|| error_at_line(entry.line, message()))
     }
 
     /// Returns the entries of `labels` or `annotations`.
@@ -196,23 +89,6 @@ impl<'a> ObjectFields<'a> {
     }
 }
 
-fn scalar_text(entry: &Entry) -> ParseResult<&str> {
-    match &entry.node.value {
-        Value::Text(text) | Value::Number(text) => Ok(text),
-        Value::Bool(true) => Ok("true"),
-        Value::Bool(false) => Ok("false"),
-        Value::Null => Ok(""),
-        _ => Err(error_at_line(
-            entry.line,
-            format_args!(
-                "`{:.100}` must be a string, not {}: put it in quotes",
-                entry.key,
-                entry.node.kind()
-            ),
-        )),
-    }
-}
-
 fn validate_name(name: &str, line: u32) -> ParseResult<&str> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
         return Err(error_at_line(
@@ -226,10 +102,10 @@ fn validate_name(name: &str, line: u32) -> ParseResult<&str> {
 fn parse_templates(pairs: &BTreeMap<&str, &Entry>) -> ParseResult<BTreeMap<String, Template>> {
     let parse = |entry: &&Entry| {
         let template = Template::parse(scalar_text(entry)?);
-        let template = template.map_err(|why| {
+        let template = template.map_err(|reason| {
             error_at_line(
                 entry.line,
-                format_args!("template of `{}`: {why}", entry.key),
+                format_args!("template of `{}`: {reason}", entry.key),
             )
         })?;
         Ok((entry.key.clone(), template))
@@ -290,7 +166,7 @@ fn parse_rule(
         .ok_or_else(|| invalid("the expanded rules exceed 1 MiB: split the file"))?;
 
     let query = Query::parse(scalar_text(expr)?)
-        .map_err(|why| error_at_line(expr.line, format_args!("`expr` of {name}: {why}")))?;
+        .map_err(|reason| error_at_line(expr.line, format_args!("`expr` of {name}: {reason}")))?;
     let for_ms = fields.duration_ms("for")?;
     let keep_firing_for_ms = fields.duration_ms("keep_firing_for")?;
 
@@ -372,8 +248,7 @@ pub(super) fn parse_rule_file(text: &str) -> ParseResult<Vec<ParsedGroup>> {
         return Err(error_at_line(1, "the file exceeds 256 KiB: split it"));
     }
 
-    let root = diwan_core_document::parse(&text.replace("\r\n", "\n"), true)
-        .map_err(|it| error_at_line(it.line, it.problem))?;
+    let root = parse_yaml(text)?;
 
     let mut budget = FileBudget {
         rules: RULES_MAX,
@@ -400,7 +275,7 @@ pub(super) fn parse_rule_file(text: &str) -> ParseResult<Vec<ParsedGroup>> {
 /// # Errors
 ///
 /// Returns the first error with its line.
-pub fn check_rule_file(text: &str) -> Result<usize, RuleFileError> {
+pub fn check_rule_file(text: &str) -> Result<usize, FileError> {
     Ok(parse_rule_file(text)?
         .iter()
         .map(|group| group.rules.len())

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_promql::{METRIC_NAME, STALE_MARKER, Sample};
+use diwan_core_timer::Backoff;
 use diwan_storage_service_host::Host;
-use diwan_wire_admin::alerts::{Delivery, ReceiverSettings};
+use diwan_wire_admin::alerts::ReceiverSettings;
 use diwan_wire_samples::Batch;
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
@@ -16,6 +17,7 @@ use tokio::time::sleep;
 
 use super::catalog::RuleCatalog;
 use super::evaluator::LastEvaluation;
+use super::notify::delivery::DeliveryStatus;
 use super::state::{Alerts, Command, RulesLedger, Transition};
 use super::{RuleError, RuleIntervals};
 use crate::Metrics;
@@ -39,7 +41,7 @@ pub(super) struct Leader {
     pub(super) evaluators: Arc<Semaphore>,
     /// The result of the last evaluation, by the key of the rule.
     pub(super) rules: Mutex<BTreeMap<String, LastEvaluation>>,
-    pub(super) deliveries: Mutex<BTreeMap<String, Delivery>>,
+    pub(super) deliveries: Mutex<BTreeMap<String, DeliveryStatus>>,
 }
 
 impl Leader {
@@ -67,6 +69,7 @@ impl Leader {
         let mut tasks = JoinSet::new();
         let mut receivers = BTreeMap::new();
         tasks.spawn(self.clone().probe_nodes());
+        tasks.spawn(self.clone().await_upgrade());
 
         loop {
             let catalog = self.metrics.rules.catalog(&self.host).await;
@@ -78,7 +81,7 @@ impl Leader {
 
             let mut groups = JoinSet::new();
             for group in &catalog.groups {
-                groups.spawn(self.clone().run_group(group.clone(), catalog.revision));
+                groups.spawn(self.clone().run_group(group.clone(), catalog.clone()));
             }
 
             let is_current = || self.host.state().lock().revision == catalog.revision;
@@ -92,6 +95,15 @@ impl Leader {
 
             // The revision has changed, so the groups are restarted with the new catalog.
             groups.shutdown().await;
+        }
+    }
+
+    /// Writes to the log until the state has noticed that all nodes support its current version.
+    async fn await_upgrade(self: Arc<Self>) {
+        let mut backoff = Backoff::new(RETRY_INTERVAL, Duration::from_secs(60));
+        while !self.host.state().lock().is_upgraded {
+            let _ = self.metrics.rules.submit(Command::Tick).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 

@@ -1,8 +1,8 @@
 //! Recording rules, alerting rules and notifications.
 //!
-//! The `metrics` log stores the rule files, the receivers, the state of each alert and the queue of
-//! notifications. Its leader evaluates the rules and delivers the notifications. It writes to the
-//! log only when an alert changes its state or a notification has been delivered.
+//! The `metrics` log stores the rule files, the receivers, the silences, the state of each alert and
+//! what each receiver has been sent. Its leader evaluates the rules and sends the messages. It writes
+//! to the log only when an alert changes its state or a message has been delivered.
 
 mod admin;
 mod alerting;
@@ -12,9 +12,14 @@ mod file;
 pub mod fuzz;
 mod leader;
 mod lists;
+mod notification_log;
 mod notify;
+mod own_metrics;
 mod prometheus;
+mod prometheus_file;
 mod report;
+mod selector;
+mod silences;
 mod state;
 mod template;
 #[cfg(test)]
@@ -33,8 +38,11 @@ use tokio::task::JoinSet;
 
 use crate::Metrics;
 use catalog::RuleCatalog;
-pub use file::{RuleFileError, check_rule_file};
+pub use file::check_rule_file;
+pub(crate) use file::{FILE_BYTES_MAX, INTERVAL_MS_MIN};
 use leader::Leader;
+pub(crate) use notify::NotificationContext;
+use silences::Silences;
 use state::{Command, Rejection, RulesLedger};
 
 /// The name of the log.
@@ -99,11 +107,23 @@ pub(crate) struct RuleIntervals {
     pub(crate) probe: Duration,
 }
 
+impl RuleIntervals {
+    /// Returns the interval of the groups that do not specify one. That of `prometheus.yml` has
+    /// priority.
+    fn evaluation_ms_for(self, host: &Host<RulesLedger>) -> i64 {
+        let ledger = host.state().lock();
+        let file = ledger.prometheus_file.as_ref();
+        file.and_then(|file| file.evaluation_interval_ms)
+            .unwrap_or(self.evaluation_ms)
+    }
+}
+
 /// The parts that exist once this node is a member of the log.
 struct LogMembership {
     host: Host<RulesLedger>,
     caller: Arc<dyn Caller>,
     intervals: RuleIntervals,
+    context: NotificationContext,
 }
 
 /// The rules of a node. Ingestion and queries do not depend on them.
@@ -133,7 +153,13 @@ impl UnopenedLog {
 
     /// Waits until the node is a member of the log. Then it runs a [`Leader`] whenever the node is
     /// the leader, until the log closes.
-    pub(crate) async fn run(self, metrics: Metrics, node: Node, intervals: RuleIntervals) {
+    pub(crate) async fn run(
+        self,
+        metrics: Metrics,
+        node: Node,
+        intervals: RuleIntervals,
+        context: NotificationContext,
+    ) {
         let Self(state, mut signals) = self;
         node.until_member(LOG_NAME).await;
 
@@ -152,12 +178,16 @@ impl UnopenedLog {
             host: host.clone(),
             caller,
             intervals,
+            context,
         });
 
         let report_source = metrics.clone();
         node.serve_nodes(REPORT_CLASS, move |_| {
             report::serve_report(report_source.clone())
         });
+
+        let mut followers = JoinSet::new();
+        followers.spawn(prometheus_file::follow_file(metrics.clone(), host.clone()));
 
         // Dropping the set stops all work of a leadership.
         let mut leader_tasks = JoinSet::new();
@@ -204,17 +234,25 @@ impl Rules {
 
     /// Applies a command at most once, and returns the new revision.
     async fn submit(&self, command: Command) -> Result<u64, RuleError> {
-        Ok(self
-            .member()?
-            .host
-            .submit_once(command, SUBMIT_TIMEOUT)
-            .await??)
+        let host = &self.member()?.host;
+
+        // A leader of an earlier release would drop such a command without a response.
+        let is_upgraded = || host.state().lock().is_upgraded;
+        if command.needs_upgrade() && !is_upgraded() {
+            host.submit_once(Command::Tick, SUBMIT_TIMEOUT).await??;
+            host.read_barrier(SUBMIT_TIMEOUT).await;
+            if !is_upgraded() {
+                return Err(Rejection::NeedsUpgrade.into());
+            }
+        }
+
+        Ok(host.submit_once(command, SUBMIT_TIMEOUT).await??)
     }
 
     /// Returns the parsed rules of the revision that this node has applied.
     async fn catalog(&self, host: &Host<RulesLedger>) -> Arc<RuleCatalog> {
         let mut cached = self.catalog.lock().await;
-        let (revision, files, disabled) = {
+        let (revision, files, disabled, silences) = {
             let ledger = host.state().lock();
             if let Some(catalog) = cached
                 .as_ref()
@@ -226,12 +264,15 @@ impl Rules {
                 ledger.revision,
                 ledger.files.clone(),
                 ledger.disabled.clone(),
+                ledger.silences.clone(),
             )
         };
 
-        match tokio::task::spawn_blocking(move || RuleCatalog::new(revision, &files, disabled))
-            .await
-        {
+        let build = move || RuleCatalog {
+            silences: Silences::new(silences.into_values()),
+            ..RuleCatalog::new(revision, &files, disabled)
+        };
+        match tokio::task::spawn_blocking(build).await {
             Ok(catalog) => cached.insert(Arc::new(catalog)).clone(),
             // The node is shutting down. An empty catalog would resolve all alerts.
             Err(_) => std::future::pending().await,

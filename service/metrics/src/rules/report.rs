@@ -1,9 +1,7 @@
-//! The state of the rules, alerts and receivers for the APIs and for the node's own metrics.
-
-use std::sync::atomic::Ordering::Relaxed;
+//! The state of the rules, alerts and receivers for the APIs.
 
 use bytes::Bytes;
-use diwan_core_metrics::Readings;
+
 use diwan_wire_admin::alerts::{
     ActiveAlert, Evaluation, ReceiverStatus, RuleGroup, RuleKind, RuleStatus, RulesReport,
 };
@@ -11,9 +9,11 @@ use diwan_wire_admin::alerts::{
 use super::catalog::ActiveGroup;
 use super::evaluator::LastEvaluation;
 use super::file::Rule;
+use super::silences::Silences;
 use super::state::{Alert, Alerts};
 use super::{Leadership, LogMembership, RuleError};
 use crate::Metrics;
+use crate::service::now_ms;
 
 const NO_LEADER_WARNING: &str = "the leader of the log `metrics` is unknown or has not responded, so the \
                          alerts may be outdated";
@@ -28,27 +28,24 @@ fn rule_status(
     rule: &Rule,
     logged: Option<&Alerts>,
     last_evaluation: Option<&LastEvaluation>,
+    silences: &Silences,
 ) -> RuleStatus {
+    let tracked = last_evaluation.map(|evaluation| &evaluation.tracked);
     let alerts = logged.into_iter().flatten().map(|(id, logged)| {
-        let alert = last_evaluation.map_or_else(
-            || Alert::clone(logged),
-            |it| it.tracked.with_latest_values(*id, logged),
-        );
-        let Alert {
-            labels,
-            annotations,
-            value,
-            active_ms,
-            fired_ms,
-            keep_firing_since_ms,
-        } = alert;
+        let alert = match tracked {
+            Some(tracked) => tracked.with_latest_values(*id, logged),
+            None => Alert::clone(logged),
+        };
         ActiveAlert {
-            labels,
-            annotations,
-            value,
-            active_ms,
-            fired_ms,
-            keep_firing_since_ms,
+            silenced_by: silences.matching(&alert.labels, now_ms()).collect(),
+            withheld: tracked.is_some_and(|tracked| tracked.withheld.contains(id)),
+            query: rule.expression.clone(),
+            labels: alert.labels,
+            annotations: alert.annotations,
+            value: alert.value,
+            active_ms: alert.active_ms,
+            fired_ms: alert.fired_ms,
+            keep_firing_since_ms: alert.keep_firing_since_ms,
         }
     });
 
@@ -112,6 +109,7 @@ impl Metrics {
         }: &LogMembership,
     ) -> RulesReport {
         let catalog = self.rules.catalog(host).await;
+        let default_interval_ms = intervals.evaluation_ms_for(host);
         let mut report = RulesReport {
             warnings: catalog.warnings.clone(),
             ..RulesReport::default()
@@ -136,12 +134,14 @@ impl Metrics {
         let last_evaluations = if let Leadership::Local(leader) = &leadership {
             report.leader = Some(self.peers.own_name.clone());
             for receiver in &mut report.receivers {
-                receiver.delivery = leader
+                let status = leader
                     .deliveries
                     .lock()
                     .get(&receiver.name)
                     .cloned()
                     .unwrap_or_default();
+                receiver.delivery = status.delivery;
+                receiver.queued = status.pending;
             }
             Some(leader.rules.lock())
         } else {
@@ -152,7 +152,7 @@ impl Metrics {
         let describe_group = |active: &ActiveGroup| RuleGroup {
             file: active.file.clone(),
             name: active.group.name.clone(),
-            interval_ms: active.group.interval_ms.unwrap_or(intervals.evaluation_ms),
+            interval_ms: active.group.interval_ms.unwrap_or(default_interval_ms),
             limit: active.group.limit as u64,
             rules: active
                 .rules()
@@ -160,7 +160,8 @@ impl Metrics {
                     rule_status(
                         rule,
                         alerts.get(key),
-                        last_evaluations.as_ref().and_then(|it| it.get(key)),
+                        last_evaluations.as_ref().and_then(|rules| rules.get(key)),
+                        &catalog.silences,
                     )
                 })
                 .collect(),
@@ -168,106 +169,5 @@ impl Metrics {
 
         report.groups = catalog.groups.iter().map(|it| describe_group(it)).collect();
         report
-    }
-
-    /// Adds the metrics of rules and notifications. The gauges are zero except on the leader.
-    pub(crate) fn read_rule_metrics(&self, readings: &Readings) {
-        let counters = &self.rules.counters;
-        let leadership = self.rules.leadership.lock().clone();
-
-        let mut pending = 0;
-        let mut firing = 0;
-        let mut queued = 0;
-        let mut failing_rules = 0;
-        let mut failing_receivers = 0;
-        if let Leadership::Local(leader) = leadership {
-            failing_rules = leader
-                .rules
-                .lock()
-                .values()
-                .filter(|it| it.error.is_some())
-                .count() as u64;
-            failing_receivers = leader
-                .deliveries
-                .lock()
-                .values()
-                .filter(|it| it.error.is_some())
-                .count() as u64;
-            let ledger = leader.host.state().lock();
-            queued = ledger.queued_from(0).len() as u64;
-            for alert in ledger.alerts.values().flat_map(Alerts::values) {
-                *(if alert.fired_ms.is_some() {
-                    &mut firing
-                } else {
-                    &mut pending
-                }) += 1;
-            }
-        }
-
-        let figures = [
-            (
-                "alerts_pending",
-                "Alerts that are pending, on the leader",
-                pending,
-            ),
-            (
-                "alerts_firing",
-                "Alerts that are firing, on the leader",
-                firing,
-            ),
-            (
-                "rules_failing",
-                "Rules whose last evaluation failed",
-                failing_rules,
-            ),
-            (
-                "rule_intervals_missed_total",
-                "Evaluations of groups that were skipped because the previous one was too slow",
-                counters.missed_evaluations.load(Relaxed),
-            ),
-            (
-                "receivers_failing",
-                "Receivers whose last message was not delivered",
-                failing_receivers,
-            ),
-            (
-                "notifications_queued",
-                "Notifications that wait for a receiver, on the leader",
-                queued,
-            ),
-            (
-                "notifications_dropped_total",
-                "Notifications that were dropped because the queue was full",
-                counters.dropped_notifications.load(Relaxed),
-            ),
-        ];
-        readings.add_all("diwan_metrics_", figures);
-
-        for (result, count) in [
-            ("ok", &counters.evaluations),
-            ("error", &counters.failed_evaluations),
-        ] {
-            let help = "Evaluations of rules, by result";
-            readings.add(
-                "diwan_metrics_rule_evaluations_total",
-                help,
-                &[("result", result)],
-                count.load(Relaxed) as f64,
-            );
-        }
-
-        for (result, count) in [
-            ("delivered", &counters.delivered_messages),
-            ("retried", &counters.retried_messages),
-            ("rejected", &counters.rejected_messages),
-        ] {
-            let help = "Attempts to send a message to a receiver, by result";
-            readings.add(
-                "diwan_metrics_messages_total",
-                help,
-                &[("result", result)],
-                count.load(Relaxed) as f64,
-            );
-        }
     }
 }

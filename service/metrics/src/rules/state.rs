@@ -1,8 +1,7 @@
-//! The state machine of the `metrics` log: rule files, receivers, active alerts and the queue of
-//! notifications.
+//! The state machine of the `metrics` log: rule files, receivers, silences and active alerts.
 //!
-//! The command that makes an alert fire or resolves it also queues the notification. A change of
-//! leader therefore cannot separate the two.
+//! It also holds `prometheus.yml`, and records what each receiver has been sent. See
+//! `notification_log`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -12,17 +11,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_storage_log::{LogTime, SnapshotWriter};
 use diwan_storage_service_host::{Context, Output, Service, State, json};
-use diwan_wire_admin::alerts::ReceiverSettings;
+use diwan_wire_admin::alerts::{ReceiverKind, ReceiverSettings, Silence};
 use diwan_wire_hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
 use super::file::RULES_MAX;
+use super::notification_log::{NotifiedGroup, SentGroup};
 
+/// The version of the log that adds silences, email, `prometheus.yml`, and notifications from the
+/// state of a group.
+const GROUP_STATE_VERSION: u32 = 2;
 const FILES_MAX: usize = 100;
+const SILENCES_MAX: usize = 1_000;
+/// The time for which an expired silence stays listed, as in Alertmanager.
+const SILENCE_RETENTION_MS: i64 = 120 * 3_600_000;
 const RECEIVERS_MAX: usize = 32;
 /// Maximum number of pending and firing alerts of all rules.
 const ALERTS_MAX: usize = 10_000;
-/// Maximum number of queued notifications. The oldest is dropped first.
+/// Maximum number of queued alarms, and of resolved alerts. The oldest is dropped first.
 pub(super) const QUEUE_MAX: usize = 10_000;
 
 pub(super) type StringPairs = BTreeMap<String, String>;
@@ -68,11 +74,28 @@ impl Alert {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// An alert in a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Notification {
     pub(super) alert: Arc<Alert>,
     /// `None` if the alert is firing.
     pub(super) resolved_ms: Option<i64>,
+    /// The key of the alert's rule. It is empty in the queue.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) rule: String,
+    /// The URL of the rule's chart. The leader adds it when it sends the message.
+    #[serde(skip)]
+    pub(super) chart_url: String,
+}
+
+impl Notification {
+    pub(super) fn new(alert: Arc<Alert>, resolved_ms: Option<i64>) -> Self {
+        Self {
+            alert,
+            resolved_ms,
+            ..Self::default()
+        }
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -82,15 +105,25 @@ pub(super) struct StoredFile {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
+pub(super) struct StoredPrometheusFile {
+    pub(super) text: Arc<str>,
+    pub(super) evaluation_interval_ms: Option<i64>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct StoredReceiver {
     pub(super) settings: ReceiverSettings,
     /// The position in the queue of the first notification that the receiver still needs.
     pub(super) position: u64,
-    /// The time at which all firing alerts were last sent. `None` after a change of the settings.
+    /// In version 1, the time at which all firing alerts were last sent. It is `None` after a
+    /// change of the settings.
     pub(super) repeated_ms: Option<i64>,
+    /// The last message about each group that has firing alerts, by the name of its alerts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) notified: BTreeMap<String, NotifiedGroup>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Command {
     /// Stores a rule file, or deletes it.
     File {
@@ -116,7 +149,46 @@ pub(super) enum Command {
         position: u64,
         repeated_ms: Option<i64>,
     },
+    /// Records that a receiver has the state of a group.
+    Notified(SentGroup),
+    /// Stores a silence. Its ID is the revision that this command creates.
+    AddSilence {
+        silence: Silence,
+        now_ms: i64,
+    },
+    DeleteSilence(u64),
+    /// Stores `prometheus.yml`, or deletes it.
+    PrometheusFile(Option<StoredPrometheusFile>),
+    /// Changes nothing by itself, but lets the state notice a new version of the log.
     Tick,
+}
+
+impl Command {
+    /// Returns whether a node that supports only version 1 could not decode the command.
+    pub(super) fn needs_upgrade(&self) -> bool {
+        match self {
+            Self::Notified(_)
+            | Self::AddSilence { .. }
+            | Self::DeleteSilence(_)
+            | Self::PrometheusFile(_) => true,
+            Self::Receiver { settings, .. } => settings
+                .iter()
+                .any(|settings| settings.kind == ReceiverKind::Email),
+            _ => false,
+        }
+    }
+
+    /// Returns whether the command increases the revision.
+    fn changes_settings(&self) -> bool {
+        !matches!(
+            self,
+            Self::Alerts(_)
+                | Self::Notify(_)
+                | Self::Delivered { .. }
+                | Self::Notified(_)
+                | Self::Tick
+        )
+    }
 }
 
 /// Changes to the alerts of one rule. Applying them twice has no further effect.
@@ -140,6 +212,8 @@ pub(super) enum Rejection {
     NotFound(String),
     #[error("the leader or the rules have changed during the evaluation")]
     Outdated,
+    #[error("this feature is available once all nodes have been upgraded")]
+    NeedsUpgrade,
 }
 
 /// The new revision, or the reason why a command changed nothing.
@@ -147,17 +221,28 @@ pub(super) type Outcome = Result<u64, Rejection>;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct RulesLedger {
-    /// The number of changes to the files, the disabled alerts and the receivers.
+    /// The number of changes to the files, the disabled alerts, the receivers and the silences.
     pub(super) revision: u64,
     pub(super) files: BTreeMap<String, StoredFile>,
     pub(super) disabled: BTreeSet<String>,
     pub(super) receivers: BTreeMap<String, StoredReceiver>,
     /// The active alerts by the key of their rule.
     pub(super) alerts: BTreeMap<String, Alerts>,
-    /// The notifications that at least one receiver still needs.
-    queue: VecDeque<Notification>,
+    /// The alarms that at least one receiver still needs. In version 1, it also has each alert that
+    /// has fired or was resolved.
+    pub(super) queue: VecDeque<Notification>,
     /// The position of the first notification in `queue`.
-    queue_start: u64,
+    pub(super) queue_start: u64,
+    /// The recently resolved alerts, by their fingerprints.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) resolved: BTreeMap<u64, Notification>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) silences: BTreeMap<u64, Silence>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) prometheus_file: Option<StoredPrometheusFile>,
+    /// Whether the log has reached [`GROUP_STATE_VERSION`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_upgraded: bool,
 }
 
 fn check_limit(count: usize, limit: usize, description: &str) -> Result<(), Rejection> {
@@ -169,40 +254,6 @@ fn check_limit(count: usize, limit: usize, description: &str) -> Result<(), Reje
 }
 
 impl RulesLedger {
-    /// Returns the queued notifications from `position` on.
-    pub(super) fn queued_from(
-        &self,
-        position: u64,
-    ) -> impl ExactSizeIterator<Item = &Notification> {
-        self.queue
-            .iter()
-            .skip(position.saturating_sub(self.queue_start) as usize)
-    }
-
-    fn queue_end(&self) -> u64 {
-        self.queue_start + self.queue.len() as u64
-    }
-
-    /// Removes the notifications that no receiver needs, and those that exceed the limit. Returns
-    /// the number of the latter.
-    fn trim_queue(&mut self) -> u64 {
-        let end = self.queue_end();
-        let first_needed = self
-            .receivers
-            .values()
-            .map(|receiver| receiver.position)
-            .min()
-            .unwrap_or(end);
-        let start = first_needed.max(end.saturating_sub(QUEUE_MAX as u64));
-
-        self.queue.drain(..(start - self.queue_start) as usize);
-        self.queue_start = start;
-        self.receivers
-            .values_mut()
-            .for_each(|receiver| receiver.position = receiver.position.max(start));
-        start - first_needed
-    }
-
     fn apply_transition(
         &mut self,
         Transition {
@@ -225,59 +276,99 @@ impl RulesLedger {
         )?;
 
         let mut alerts = self.alerts.remove(&rule).unwrap_or_default();
-        for alert in ended
-            .iter()
-            .filter_map(|id| alerts.remove(id))
-            .filter(|it| it.fired_ms.is_some())
-        {
-            self.queue.push_back(Notification {
-                alert,
-                resolved_ms: Some(time_ms),
-            });
+        for id in ended {
+            if let Some(alert) = alerts.remove(&id).filter(|alert| alert.fired_ms.is_some()) {
+                self.record_resolution(&rule, id, alert, time_ms);
+            }
         }
 
         for (id, alert) in changed {
-            let was_firing = alerts
-                .insert(id, alert.clone())
-                .is_some_and(|old| old.fired_ms.is_some());
-            if alert.fired_ms.is_some() && !was_firing {
-                self.queue.push_back(Notification {
-                    alert,
-                    resolved_ms: None,
-                });
+            let previous = alerts.insert(id, alert.clone());
+            let was_firing = previous.is_some_and(|previous| previous.fired_ms.is_some());
+            if alert.fired_ms.is_some() && !was_firing && !self.is_upgraded {
+                self.queue.push_back(Notification::new(alert, None));
             }
         }
 
         if !alerts.is_empty() {
             self.alerts.insert(rule, alerts);
         }
+        self.forget_resolved(time_ms);
+        Ok(())
+    }
+
+    fn put_file(&mut self, name: String, file: StoredFile) -> Result<(), Rejection> {
+        let others = || self.files.iter().filter(|(other, _)| **other != name);
+        let other_rules: usize = others().map(|(_, file)| file.rules).sum();
+        check_limit(others().count() + 1, FILES_MAX, "rule files")?;
+        check_limit(other_rules + file.rules, RULES_MAX, "rules")?;
+
+        self.files.insert(name, file);
+        Ok(())
+    }
+
+    fn put_receiver(&mut self, name: String, settings: ReceiverSettings) -> Result<(), Rejection> {
+        let added = usize::from(!self.receivers.contains_key(&name));
+        check_limit(self.receivers.len() + added, RECEIVERS_MAX, "receivers")?;
+
+        let position = self.queue_end();
+        let receiver = self
+            .receivers
+            .entry(name)
+            .or_insert_with(|| StoredReceiver {
+                settings: settings.clone(),
+                position,
+                repeated_ms: None,
+                notified: BTreeMap::new(),
+            });
+
+        // The destination may be another one now, so it needs the firing alerts again.
+        if receiver.settings != settings {
+            receiver.settings = settings;
+            receiver.repeated_ms = None;
+            for group in receiver.notified.values_mut() {
+                group.time_ms = None;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_silence(&mut self, mut silence: Silence, now_ms: i64) -> Result<(), Rejection> {
+        let unexpired = self
+            .silences
+            .values()
+            .filter(|other| other.ends_ms > now_ms);
+        check_limit(unexpired.count() + 1, SILENCES_MAX, "silences")?;
+
+        // At the limit, expired silences are removed early.
+        let is_full = self.silences.len() >= SILENCES_MAX;
+        let oldest_end_ms = if is_full {
+            now_ms
+        } else {
+            now_ms - SILENCE_RETENTION_MS
+        };
+        self.silences
+            .retain(|_, other| other.ends_ms > oldest_end_ms);
+
+        silence.id = self.revision + 1;
+        self.silences.insert(silence.id, silence);
         Ok(())
     }
 
     fn apply_command(&mut self, epoch: u64, command: Command) -> Result<(), Rejection> {
-        let changes_settings = matches!(
-            command,
-            Command::File { .. } | Command::Disable { .. } | Command::Receiver { .. }
-        );
+        if command.needs_upgrade() && !self.is_upgraded {
+            return Err(Rejection::NeedsUpgrade);
+        }
+        let changes_settings = command.changes_settings();
 
         match command {
             Command::File {
                 name,
                 file: Some(file),
-            } => {
-                let others = || self.files.iter().filter(|(other, _)| **other != name);
-                check_limit(others().count() + 1, FILES_MAX, "rule files")?;
-                check_limit(
-                    others().map(|(_, it)| it.rules).sum::<usize>() + file.rules,
-                    RULES_MAX,
-                    "rules",
-                )?;
-                self.files.insert(name, file);
-            }
+            } => self.put_file(name, file)?,
             Command::File { name, file: None } => {
-                self.files
-                    .remove(&name)
-                    .ok_or(Rejection::NotFound(format!("the rule file {name}")))?;
+                let not_found = Rejection::NotFound(format!("the rule file {name}"));
+                self.files.remove(&name).ok_or(not_found)?;
             }
             Command::Disable {
                 alert,
@@ -290,56 +381,35 @@ impl RulesLedger {
             Command::Receiver {
                 name,
                 settings: Some(settings),
-            } => {
-                let existing = self.receivers.get(&name);
-                check_limit(
-                    self.receivers.len() + usize::from(existing.is_none()),
-                    RECEIVERS_MAX,
-                    "receivers",
-                )?;
-
-                let position = existing.map_or(self.queue_end(), |it| it.position);
-                // Storing the same settings again must not cause a reminder.
-                let repeated_ms = existing
-                    .filter(|it| it.settings == settings)
-                    .and_then(|it| it.repeated_ms);
-
-                self.receivers.insert(
-                    name,
-                    StoredReceiver {
-                        settings,
-                        position,
-                        repeated_ms,
-                    },
-                );
-            }
+            } => self.put_receiver(name, settings)?,
             Command::Receiver {
                 name,
                 settings: None,
             } => {
-                self.receivers
-                    .remove(&name)
-                    .ok_or(Rejection::NotFound(format!("the receiver {name}")))?;
+                let not_found = Rejection::NotFound(format!("the receiver {name}"));
+                self.receivers.remove(&name).ok_or(not_found)?;
             }
-            Command::Alerts(it) if (it.epoch, it.revision) != (epoch, self.revision) => {
-                return Err(Rejection::Outdated);
+            Command::AddSilence { silence, now_ms } => self.add_silence(silence, now_ms)?,
+            Command::DeleteSilence(id) => {
+                let not_found = Rejection::NotFound(format!("the silence {id}"));
+                self.silences.remove(&id).ok_or(not_found)?;
             }
-            Command::Alerts(transition) => self.apply_transition(transition)?,
-            Command::Notify(alert) => self.queue.push_back(Notification {
-                alert,
-                resolved_ms: None,
-            }),
+            Command::PrometheusFile(file) => self.prometheus_file = file,
+            Command::Alerts(transition) => {
+                if (transition.epoch, transition.revision) != (epoch, self.revision) {
+                    return Err(Rejection::Outdated);
+                }
+                self.apply_transition(transition)?;
+            }
+            Command::Notify(alert) => self.queue.push_back(Notification::new(alert, None)),
             Command::Delivered {
                 receiver,
                 position,
                 repeated_ms,
             } => {
-                let end = self.queue_end();
-                if let Some(receiver) = self.receivers.get_mut(&receiver) {
-                    receiver.position = receiver.position.max(position.min(end));
-                    receiver.repeated_ms = repeated_ms.or(receiver.repeated_ms);
-                }
+                self.advance_position(&receiver, position, repeated_ms);
             }
+            Command::Notified(sent) => self.record_sent_group(sent),
             Command::Tick => {}
         }
 
@@ -360,6 +430,10 @@ impl Service for RulesLedger {
     /// The state has no timers.
     const TIMER_INTERVAL: Duration = Duration::from_secs(3_600);
 
+    fn version() -> u32 {
+        GROUP_STATE_VERSION
+    }
+
     fn encode(commands: &[Command]) -> Bytes {
         json::encode(commands)
     }
@@ -377,8 +451,12 @@ impl Service for RulesLedger {
     }
 
     fn apply(&mut self, context: Context, command: Command, output: &mut Output<Self>) -> Outcome {
+        if context.version >= GROUP_STATE_VERSION && !self.is_upgraded {
+            self.upgrade_to_group_state();
+        }
+
         self.apply_command(context.epoch, command)?;
-        match self.trim_queue() {
+        match self.trim_queue() + self.limit_resolved() {
             0 => {}
             dropped => output.effect(dropped),
         }

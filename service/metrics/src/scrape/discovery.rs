@@ -1,144 +1,169 @@
-//! Finds the targets: those in the settings, and the selected instances of the registry.
+//! Keeps the lookups of `prometheus.yml` running, and collects the targets of its jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use diwan_service_role::{LocalRegistry, RegisteredInstance};
-use diwan_storage_spool::{Endpoint, EndpointError};
+use tokio::sync::watch;
 
-use super::ScrapeOptions;
-use super::target::{ScrapeSource, ScrapeTarget};
+use super::client::TargetClient;
+use super::lookup::{LookupContext, LookupState};
+use super::resolve::{JobTargets, resolve_job};
+use super::target::Target;
+use crate::prometheus_file::{DiscoverySource, LabelSet, PrometheusFile, ScrapeJob};
 
-/// Maximum number of targets from the registry.
-const DISCOVERED_MAX: usize = 10_000;
+/// Maximum number of errors in a report.
+const ERRORS_MAX: usize = 100;
 
-/// Error from parsing a [`StaticTarget`].
-#[derive(Debug, thiserror::Error)]
-pub enum TargetError {
-    /// The job name or the `=` is missing.
-    #[error("expected JOB=URL, such as node=http://10.0.0.5:9100/metrics")]
-    Syntax,
-    /// The URL or a header is invalid.
-    #[error(transparent)]
-    Endpoint(#[from] EndpointError),
+/// The results of discovery other than the active targets.
+#[derive(Clone, Default)]
+pub(crate) struct DiscoveryReport {
+    /// The labels of some dropped targets, with the names of their jobs.
+    pub(crate) dropped: Vec<(String, LabelSet)>,
+    pub(crate) dropped_counts: BTreeMap<String, usize>,
+    pub(crate) errors: Vec<String>,
 }
 
-/// A target from the settings.
-#[derive(Clone, Debug)]
-pub struct StaticTarget {
-    job: String,
-    endpoint: Endpoint,
+/// A job with the results of its lookups, and the targets that follow from them.
+struct ResolvedJob {
+    job: Arc<ScrapeJob>,
+    lookups: Vec<Arc<LookupState>>,
+    targets: JobTargets,
 }
 
-impl StaticTarget {
-    /// Parses `JOB=URL`. The path defaults to `/metrics`. `headers` has one header on each line.
-    ///
-    /// # Errors
-    ///
-    /// The target or a header is invalid.
-    pub fn parse(text: &str, headers: &str) -> Result<Self, TargetError> {
-        let parts = text
-            .split_once('=')
-            .filter(|(job, _)| !job.trim().is_empty() && !job.contains("://"));
-        let (job, url) = parts.ok_or(TargetError::Syntax)?;
+pub(super) struct Discovery {
+    context: LookupContext,
+    page_bytes_max: usize,
+    /// The state of each lookup, which is `None` at first. Dropping a receiver stops its task.
+    lookups: Vec<(DiscoverySource, watch::Receiver<Option<Arc<LookupState>>>)>,
+    jobs: BTreeMap<String, ResolvedJob>,
+}
 
-        let mut endpoint = Endpoint::parse(url.trim(), headers)?;
-        if endpoint.path.len() <= 1 {
-            "/metrics".clone_into(&mut endpoint.path);
+impl Discovery {
+    pub(super) fn new(context: LookupContext, page_bytes_max: usize) -> Self {
+        Self {
+            context,
+            page_bytes_max,
+            lookups: Vec::new(),
+            jobs: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the state of a lookup, and starts the lookup if it is new.
+    fn lookup_state(&mut self, source: &DiscoverySource) -> Option<Arc<LookupState>> {
+        if let Some((_, state)) = self.lookups.iter().find(|(running, _)| running == source) {
+            return state.borrow().clone();
         }
 
-        Ok(Self {
-            job: job.trim().to_owned(),
-            endpoint,
-        })
+        let (output, state) = watch::channel(None);
+        tokio::spawn(self.context.clone().repeat_lookup(source.clone(), output));
+        self.lookups.push((source.clone(), state));
+        None
     }
-}
 
-/// Builds the target of an instance. Spring Cloud Alibaba registers the `management` entries.
-fn target_for_instance(instance: &RegisteredInstance, default_path: &str) -> Option<ScrapeTarget> {
-    let metadata_value = |key| instance.metadata.get(key).map(String::as_str);
-    let port = metadata_value("prometheus.io/port").or(metadata_value("management.port"));
-    let port = port.and_then(|it| it.parse().ok()).unwrap_or(instance.port);
-    let is_secure = metadata_value("prometheus.io/scheme")
-        .map_or(metadata_value("secure") == Some("true"), |it| it == "https");
+    /// Returns whether a lookup has not finished for the first time yet.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.lookups
+            .iter()
+            .any(|(_, state)| state.borrow().is_none())
+    }
 
-    let path = match (
-        metadata_value("prometheus.io/path"),
-        metadata_value("management.endpoints.web.base-path"),
-    ) {
-        (Some(path), _) => path.to_owned(),
-        (None, Some(base)) => format!("{}/prometheus", base.trim_end_matches('/')),
-        (None, None) => default_path.to_owned(),
-    };
+    async fn refresh_job(&mut self, job: &Arc<ScrapeJob>) {
+        let states = Vec::from_iter(job.sources.iter().map(|source| self.lookup_state(source)));
 
-    let host = if instance.host.contains(':') {
-        format!("[{}]", instance.host)
-    } else {
-        instance.host.clone()
-    };
-    let scheme = if is_secure { "https" } else { "http" };
-    let endpoint = Endpoint::parse(
-        &format!("{scheme}://{host}:{port}/{}", path.trim_start_matches('/')),
-        "",
-    )
-    .ok()?;
-
-    let address = endpoint.origin.address().to_owned();
-    let namespace = Some(&*instance.namespace).filter(|it| !it.is_empty() && *it != "public");
-    let job = namespace.map_or(instance.service.clone(), |it| {
-        format!("{it}/{}", instance.service)
-    });
-
-    Some(ScrapeTarget::new(
-        ScrapeSource::Http(endpoint),
-        &[("instance", &address), ("job", &job)],
-    ))
-}
-
-/// Returns the targets by their IDs, or `None` if the registry cannot be read at the moment.
-pub(super) async fn discover_targets(
-    options: &ScrapeOptions,
-    registry: &LocalRegistry,
-) -> Option<BTreeMap<u64, ScrapeTarget>> {
-    let static_targets = options
-        .targets
-        .iter()
-        .map(|StaticTarget { job, endpoint }| {
-            ScrapeTarget::new(
-                ScrapeSource::Http(endpoint.clone()),
-                &[("instance", endpoint.origin.address()), ("job", job)],
-            )
-        });
-    let mut targets = Vec::from_iter(static_targets);
-
-    let uses_registry = !options.services.is_empty() || !options.metadata.is_empty();
-    if let Some(registry) = registry.service.get().filter(|_| uses_registry) {
-        let is_selected = |instance: &&RegisteredInstance| {
-            let RegisteredInstance {
-                namespace,
-                service,
-                metadata,
-                ..
-            } = instance;
-            let is_named = |name: &String| {
-                name == "*" || name == service || name.split_once('/') == Some((namespace, service))
-            };
-            options.services.iter().any(is_named)
-                || options
-                    .metadata
-                    .iter()
-                    .any(|(key, value)| metadata.get(key) == Some(value))
+        // A changed job keeps its former targets until its new lookups have results.
+        let Some(lookups) = Option::<Vec<_>>::from_iter(states) else {
+            return;
         };
+        let is_current = |resolved: &ResolvedJob| {
+            let mut pairs = resolved.lookups.iter().zip(&lookups);
+            Arc::ptr_eq(&resolved.job, job) && pairs.all(|(old, new)| Arc::ptr_eq(old, new))
+        };
+        if self.jobs.get(&job.name).is_some_and(is_current) {
+            return;
+        }
 
-        let instances = registry.instances().await?;
-        let selected = instances.iter().filter(is_selected).take(DISCOVERED_MAX);
-        targets
-            .extend(selected.filter_map(|instance| target_for_instance(instance, &options.path)));
+        let job = job.clone();
+        let client = TargetClient::new(
+            job.http.clone(),
+            self.context.files.clone(),
+            self.page_bytes_max,
+        );
+        let resolve = move || {
+            let discovered = lookups.iter().flat_map(|state| state.groups());
+            let targets = resolve_job(&job, job.static_groups.iter().chain(discovered), &client);
+            ResolvedJob {
+                job,
+                lookups,
+                targets,
+            }
+        };
+        if let Ok(resolved) = tokio::task::spawn_blocking(resolve).await {
+            self.jobs.insert(resolved.job.name.clone(), resolved);
+        }
     }
 
-    Some(
-        targets
-            .into_iter()
-            .map(|target| (target.id, target))
-            .collect(),
-    )
+    /// Updates the targets from the file and the latest results of its lookups.
+    pub(super) async fn refresh(&mut self, file: &PrometheusFile) {
+        self.lookups
+            .retain(|(source, _)| file.jobs.iter().any(|job| job.sources.contains(source)));
+        let names = BTreeSet::from_iter(file.jobs.iter().map(|job| &job.name));
+        self.jobs.retain(|name, _| names.contains(name));
+
+        for job in &file.jobs {
+            self.refresh_job(job).await;
+        }
+    }
+
+    pub(super) fn targets(&self) -> impl Iterator<Item = &Arc<Target>> {
+        self.jobs
+            .values()
+            .flat_map(|resolved| &resolved.targets.active)
+    }
+
+    pub(super) fn report(&self) -> DiscoveryReport {
+        let mut report = DiscoveryReport::default();
+        for (
+            name,
+            ResolvedJob {
+                lookups, targets, ..
+            },
+        ) in &self.jobs
+        {
+            let errors = lookups
+                .iter()
+                .flat_map(|state| &state.errors)
+                .chain(&targets.errors);
+            report
+                .errors
+                .extend(errors.map(|error| format!("job {name}: {error}")));
+            report.dropped.extend(
+                targets
+                    .dropped
+                    .iter()
+                    .map(|labels| (name.clone(), labels.clone())),
+            );
+            report
+                .dropped_counts
+                .insert(name.clone(), targets.dropped_count);
+        }
+
+        // Prometheus accepts this too, and the series of such targets overwrite each other.
+        let mut urls = BTreeMap::new();
+        for target in self.targets() {
+            if let Some(other) = urls
+                .insert(&target.labels, target)
+                .filter(|other| other.url() != target.url())
+            {
+                report.errors.push(format!(
+                    "job {}: {} and {} have the same labels, so they share their series",
+                    target.pool,
+                    other.url(),
+                    target.url()
+                ));
+            }
+        }
+
+        report.errors.truncate(ERRORS_MAX);
+        report
+    }
 }

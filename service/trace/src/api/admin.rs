@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use diwan_core_clock::unix_ns;
+use diwan_core_net::admission::TelemetryMemoryError;
 use diwan_wire_admin::observe::{
     DependencyList, ObserveStatus, Operation, OperationList, OperationQuery,
     OperationStatisticsList, ReceivedRequests, ServiceCalls, ServiceSize, Span, SpanCounts,
@@ -20,20 +20,12 @@ use diwan_wire_otlp::{KeyValue, from_hex, to_hex};
 use serde_json::{Map, Value};
 
 use super::jaeger::LIMIT_MAX;
-use super::nodes::ResultGaps;
+use super::loading::{LoadedTrace, memory_error_status, write_json};
 use super::times::parse_duration_ns;
 use super::{IngestProtocol, TraceService};
 use crate::anomalies::CLOCK_SKEW_NS_MAX;
 use crate::store::{NanosecondRange, SpanQuery, TraceId};
 use crate::trace::{TraceNode, kind_name, summarize_trace, value_to_json as plain};
-
-/// Time within which an application exports its buffered spans of a requested trace.
-const APPLICATION_EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time within which other nodes learn that a trace was requested.
-const NODE_PROPAGATION_DELAY: Duration = Duration::from_millis(1_200);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Typical time for which applications buffer the spans of unsampled traces, in nanoseconds.
-const APPLICATION_BUFFER_NS: u64 = 10_000_000_000;
 
 /// Default threshold for a slow call, in nanoseconds.
 const DEFAULT_SLOW_NS: u64 = 1_000_000_000;
@@ -114,6 +106,13 @@ impl TraceService {
     }
 }
 
+fn to_api_error(error: TelemetryMemoryError) -> ApiError {
+    if memory_error_status(error).is_client_error() {
+        return ApiError::invalid(error);
+    }
+    ApiError::unavailable(error)
+}
+
 async fn get_status(observe: TraceService, _: ApiRequest) -> Result<Response, ApiError> {
     let (status, gaps) = observe.status().await;
     Ok(gaps.add_header(Json(status).into_response()))
@@ -172,7 +171,10 @@ async fn list_operations(observe: TraceService, call: ApiRequest) -> Result<Resp
 async fn list_dependencies(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
     let query = call.list_query()?;
     let range = period_to_range(call.query()?);
-    let (mut matching, gaps) = observe.dependencies(range, true).await;
+    let (mut matching, gaps) = observe
+        .dependencies(range, true)
+        .await
+        .map_err(to_api_error)?;
     matching.retain(|dependency| {
         query.matches(&dependency.caller) || query.matches(&dependency.callee)
     });
@@ -287,56 +289,24 @@ async fn find_traces(observe: TraceService, call: ApiRequest) -> Result<Response
     ids.truncate(LIMIT_MAX);
     let page = paging.page_of_prefix(ids, is_truncated);
 
-    let (traces, more_gaps) = observe.load_traces_with_losses(page.items).await;
-    gaps.merge(more_gaps);
-    let traces: Vec<_> = traces
-        .iter()
-        .map(|(id, nodes)| describe_trace(id, nodes))
-        .collect();
-    Ok(gaps.add_header(with_total(traces, page.total)))
-}
+    let loaded = observe
+        .load_traces_with_losses(page.items)
+        .await
+        .map_err(to_api_error)?;
+    let summarize = move || {
+        let loaded = loaded;
+        let summaries = loaded
+            .traces
+            .iter()
+            .map(|(id, nodes)| describe_trace(id, nodes));
+        (Vec::from_iter(summaries), loaded.gaps)
+    };
+    let (summaries, load_gaps) = tokio::task::spawn_blocking(summarize)
+        .await
+        .map_err(ApiError::internal)?;
 
-impl TraceService {
-    /// Loads a trace by ID. If applications may still buffer some of its spans, requests those
-    /// spans and waits for them.
-    pub(super) async fn load_awaiting_buffered_spans(
-        &self,
-        id: TraceId,
-    ) -> (Vec<(TraceId, Vec<TraceNode>)>, ResultGaps) {
-        let ((traces, gaps), (status, _)) = tokio::join!(self.load_traces(vec![id]), self.status());
-        let buffering_nodes = status.nodes_whose_programs_hold;
-        let may_have_more_spans = match traces.first() {
-            None => self.kept.has_polling_applications() || buffering_nodes > 0,
-            Some((_, nodes)) => {
-                let ends = nodes.iter().map(|node| node.entry.span.end_time_unix_nano);
-                let is_recent = ends
-                    .max()
-                    .is_some_and(|end| unix_ns().abs_diff(end) < APPLICATION_BUFFER_NS);
-                is_recent && buffering_nodes > 0 && !self.kept.is_kept(&id)
-            }
-        };
-
-        if !may_have_more_spans {
-            return (traces, gaps.with_lost_spans(&status));
-        }
-
-        self.kept.mark_kept([id]);
-        if buffering_nodes > u64::from(self.kept.has_buffering_application()) {
-            tokio::time::sleep(NODE_PROPAGATION_DELAY).await;
-        }
-
-        let requested_at = tokio::time::Instant::now();
-        while requested_at.elapsed() < APPLICATION_EXPORT_TIMEOUT {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            if !traces.is_empty() || !self.load_traces(vec![id]).await.0.is_empty() {
-                // Give the other applications time to export their spans as well.
-                tokio::time::sleep(POLL_INTERVAL * 3).await;
-                break;
-            }
-        }
-
-        self.load_traces_with_losses(vec![id]).await
-    }
+    gaps.merge(load_gaps);
+    Ok(gaps.add_header(with_total(summaries, page.total)))
 }
 
 fn describe_trace(id: &TraceId, nodes: &[TraceNode]) -> TraceSummary {
@@ -419,16 +389,21 @@ fn describe_span(node: &TraceNode, resource: usize) -> Span {
 async fn get_trace(observe: TraceService, call: ApiRequest) -> Result<Response, ApiError> {
     let invalid = || ApiError::invalid("invalid trace ID: expected up to 32 hexadecimal digits");
     let id = from_hex::<16>(call.path_parameter("id")).ok_or_else(invalid)?;
-    let (traces, gaps) = observe.load_awaiting_buffered_spans(id).await;
+    let loaded = observe
+        .load_awaiting_buffered_spans(id)
+        .await
+        .map_err(to_api_error)?;
+    if loaded.traces.is_empty() {
+        let error = ApiError::not_found(loaded.gaps.qualify_not_found("trace not found"));
+        let error = error.with_missing_object("trace", to_hex(&id));
+        return Ok(loaded.gaps.add_header(error.into_response()));
+    }
+    Ok(loaded.into_response(Default::default(), write_trace).await)
+}
 
-    let Some((id, nodes)) = traces.first() else {
-        let error =
-            ApiError::not_found("trace not found").with_missing_object("trace", to_hex(&id));
-        return Ok(gaps.add_header(error.into_response()));
-    };
-
-    let summary = describe_trace(id, nodes);
-    let (spans, resources) = describe_spans(nodes);
+fn write_trace((id, nodes): LoadedTrace, out: &mut Vec<u8>) {
+    let summary = describe_trace(&id, &nodes);
+    let (spans, resources) = describe_spans(&nodes);
     let trace = Trace {
         trace: summary.trace,
         service: summary.service,
@@ -440,5 +415,5 @@ async fn get_trace(observe: TraceService, call: ApiRequest) -> Result<Response, 
         errors: summary.errors,
         services: summary.services,
     };
-    Ok(gaps.add_header(Json(trace).into_response()))
+    write_json(&trace, out);
 }

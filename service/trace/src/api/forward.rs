@@ -19,6 +19,7 @@ const TRACES: Protocol = Protocol {
     request_bytes: 1 << 20,
     body: <[Vec<u8>]>::concat,
     is_retried: |status| matches!(status.as_u16(), 429 | 502 | 503 | 504),
+    split: diwan_storage_spool::split_between_records,
 };
 const LOGS: Protocol = Protocol {
     signal: "logs",

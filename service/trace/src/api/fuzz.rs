@@ -14,7 +14,7 @@ pub fn fuzz_api_parsers(data: &[u8]) {
     let plain = decompress("snappy", data.to_vec().into());
     for body in [data, &plain.unwrap_or_default()] {
         let _ = metrics.apply_body(body, "");
-        let _ = metrics.to_prometheus_text();
+        let _ = metrics.render_page();
     }
 
     fuzz_batches(data);

@@ -4,12 +4,12 @@
 //! open-telemetry/opentelemetry-proto:opentelemetry/proto/collector/trace/v1/trace_service.proto
 
 use axum::Router;
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
-use diwan_core_http::server::decompress;
+
 use diwan_core_net::admission::{BodyError, CLIENT_MEMORY, GrpcReader};
 use diwan_wire_otlp::{Encoding, RpcStatus};
 use diwan_wire_triple::{frame_message, names, success_trailers};
@@ -17,8 +17,8 @@ use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use tonic::Status;
 
-use super::ingest::{RETRY_SECONDS, read_spans, trace_export_response};
-use super::{IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
+use super::ingest::RETRY_SECONDS;
+use super::{CompressedBody, IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
 
 const TRACES_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 const METRICS_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
@@ -41,22 +41,25 @@ impl TraceService {
 /// Reads the request's message and passes it to `handle`, while its memory is reserved.
 async fn handle_unary<T: Message>(
     request: Request,
-    handle: impl AsyncFnOnce(Result<Bytes, IngestError>) -> Result<T, IngestError>,
+    handle: impl AsyncFnOnce(Result<CompressedBody, IngestError>) -> Result<T, IngestError>,
 ) -> Response {
     let (head, body) = request.into_parts();
     let mut reader = GrpcReader::new(body, REQUEST_BYTES_MAX, &CLIENT_MEMORY);
     let malformed = |reason: String| (Err(IngestError::Malformed(reason)), None);
 
     let (payload, _reservation) = match reader.next().await {
-        Ok(Some(message)) if message.is_compressed => {
-            let encoding = head.headers.get("grpc-encoding");
+        Ok(Some(message)) => {
+            let encoding = head
+                .headers
+                .get("grpc-encoding")
+                .filter(|_| message.is_compressed);
             let encoding = encoding.and_then(|name| name.to_str().ok()).unwrap_or("");
-            (
-                decompress(encoding, message.bytes).map_err(IngestError::from),
-                Some(message.reservation),
-            )
+            let body = CompressedBody {
+                bytes: message.bytes,
+                encoding: encoding.to_owned(),
+            };
+            (Ok(body), Some(message.reservation))
         }
-        Ok(Some(message)) => (Ok(message.bytes), Some(message.reservation)),
         Ok(None) => malformed("the gRPC request contains no message".to_owned()),
         Err(error @ BodyError::Incomplete(_)) => malformed(error.to_string()),
         Err(error) => {
@@ -72,27 +75,31 @@ async fn handle_unary<T: Message>(
 }
 
 async fn export_traces(State(observe): State<TraceService>, request: Request) -> Response {
-    let store = async move |message: Result<Bytes, IngestError>| {
-        let batch = message.and_then(|message| read_spans(message, Encoding::Protobuf));
+    let store = async move |message: Result<CompressedBody, IngestError>| {
         observe
-            .ingest_spans(IngestProtocol::OtlpGrpc, batch)
+            .ingest_otlp_spans(IngestProtocol::OtlpGrpc, message, Encoding::Protobuf)
             .await
-            .map(trace_export_response)
     };
     handle_unary(request, store).await
 }
 
 async fn export_metrics(State(observe): State<TraceService>, request: Request) -> Response {
-    handle_unary(request, async move |message: Result<Bytes, IngestError>| {
-        observe.ingest_metrics(message?, Encoding::Protobuf).await
-    })
+    handle_unary(
+        request,
+        async move |message: Result<CompressedBody, IngestError>| {
+            observe.ingest_metrics(message, Encoding::Protobuf).await
+        },
+    )
     .await
 }
 
 async fn export_logs(State(observe): State<TraceService>, request: Request) -> Response {
-    handle_unary(request, async move |message: Result<Bytes, IngestError>| {
-        observe.ingest_logs(message?, Encoding::Protobuf).await
-    })
+    handle_unary(
+        request,
+        async move |message: Result<CompressedBody, IngestError>| {
+            observe.ingest_logs(message, Encoding::Protobuf).await
+        },
+    )
     .await
 }
 

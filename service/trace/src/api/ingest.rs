@@ -10,7 +10,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use diwan_core_http::server::{DecompressError, content_encoding, decompress, otlp_error};
+use diwan_core_http::server::{
+    DECOMPRESSED_BYTES_MAX, DecompressError, content_encoding, otlp_error,
+};
 use diwan_wire_otlp::metrics::ExportMetricsServiceResponse;
 use diwan_wire_otlp::{
     Encoding, ExportLogsPartialSuccess, ExportLogsServiceResponse, ExportTracePartialSuccess,
@@ -18,9 +20,9 @@ use diwan_wire_otlp::{
 };
 use serde_json::json;
 
-use super::{IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
+use super::{CompressedBody, IngestError, IngestProtocol, REQUEST_BYTES_MAX, TraceService};
 use crate::anomalies;
-use crate::store::{Rejections, SpanBatch};
+use crate::store::SpanBatch;
 
 /// Time that a client should wait before it retries, in seconds.
 pub(super) const RETRY_SECONDS: u8 = 2;
@@ -62,12 +64,15 @@ impl TraceService {
 /// Request body. An oversized body reaches the handler, which rejects and counts it.
 type BodyResult = Result<Bytes, BytesRejection>;
 
-fn decompressed_body(headers: &HeaderMap, body: BodyResult) -> Result<Bytes, IngestError> {
+fn compressed_body(headers: &HeaderMap, body: BodyResult) -> Result<CompressedBody, IngestError> {
     let body = body.map_err(|rejection| match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => DecompressError::TooLarge.into(),
+        StatusCode::PAYLOAD_TOO_LARGE => DecompressError::TooLarge(DECOMPRESSED_BYTES_MAX).into(),
         _ => IngestError::Malformed(rejection.body_text()),
     });
-    Ok(decompress(content_encoding(headers), body?)?)
+    Ok(CompressedBody {
+        bytes: body?,
+        encoding: content_encoding(headers).to_owned(),
+    })
 }
 
 fn request_encoding(headers: &HeaderMap) -> Encoding {
@@ -88,7 +93,7 @@ fn read_repaired<T>(
 }
 
 /// Decodes an OTLP trace request.
-pub(super) fn read_spans(request: Bytes, encoding: Encoding) -> Result<SpanBatch, IngestError> {
+fn read_spans(request: Bytes, encoding: Encoding) -> Result<SpanBatch, IngestError> {
     read_repaired(
         request,
         (encoding, MessageType::Request),
@@ -101,29 +106,39 @@ pub(super) fn read_spans(request: Bytes, encoding: Encoding) -> Result<SpanBatch
     )
 }
 
-/// Returns the export response. It reports a partial success if some spans were rejected.
-pub(super) fn trace_export_response(rejections: Rejections) -> ExportTraceServiceResponse {
-    let partial_success = (rejections.spans > 0).then_some(ExportTracePartialSuccess {
-        rejected_spans: rejections.spans as i64,
-        error_message: rejections.reason,
-    });
-    ExportTraceServiceResponse { partial_success }
-}
-
 impl TraceService {
+    /// Stores the spans of an OTLP request. The response reports a partial success if some were
+    /// rejected.
+    pub(super) async fn ingest_otlp_spans(
+        &self,
+        protocol: IngestProtocol,
+        body: Result<CompressedBody, IngestError>,
+        encoding: Encoding,
+    ) -> Result<ExportTraceServiceResponse, IngestError> {
+        let decode = move |request| read_spans(request, encoding);
+        let (rejections, _) = self.ingest_spans(protocol, body, decode).await?;
+
+        let partial_success = (rejections.spans > 0).then_some(ExportTracePartialSuccess {
+            rejected_spans: rejections.spans as i64,
+            error_message: rejections.reason,
+        });
+        Ok(ExportTraceServiceResponse { partial_success })
+    }
+
     /// Forwards a log request. Without a target, it reports all records as rejected.
     ///
     /// The Java agent exports logs by default, and warns after every export that gets an error
     /// status.
     pub(super) async fn ingest_logs(
         &self,
-        request: Bytes,
+        body: Result<CompressedBody, IngestError>,
         encoding: Encoding,
     ) -> Result<ExportLogsServiceResponse, IngestError> {
-        let count = |bytes: Bytes| {
+        let count = move |bytes: Bytes| {
             diwan_wire_otlp::count_log_records(&bytes, encoding).map(|count| (count, bytes))
         };
-        let (records, request) = read_repaired(request, (encoding, MessageType::Plain), count)?;
+        let decode = move |request| read_repaired(request, (encoding, MessageType::Plain), count);
+        let ((records, request), _memory) = self.decode_request(body?, decode).await?;
 
         let mut partial_success = None;
         match &self.forwarders {
@@ -145,9 +160,13 @@ impl TraceService {
 
     pub(super) async fn ingest_metrics(
         &self,
-        request: Bytes,
+        body: Result<CompressedBody, IngestError>,
         encoding: Encoding,
     ) -> Result<ExportMetricsServiceResponse, IngestError> {
+        // The metrics store decodes the request, and reserves its own memory for that.
+        let (request, mut memory) = self.decode_request(body?, Ok).await?;
+        memory.shrink_to(request.len());
+
         let store = self.samples.get()?.ok_or(IngestError::NoMetrics)?;
         Ok(store.export(request, encoding).await?)
     }
@@ -196,11 +215,13 @@ async fn export_traces(
     body: BodyResult,
 ) -> Response {
     let encoding = request_encoding(&headers);
-    let batch = decompressed_body(&headers, body).and_then(|request| read_spans(request, encoding));
-    let stored = observe.ingest_spans(IngestProtocol::OtlpHttp, batch).await;
+    let body = compressed_body(&headers, body);
+    let response = observe
+        .ingest_otlp_spans(IngestProtocol::OtlpHttp, body, encoding)
+        .await;
     otlp_response(
         &headers,
-        stored.map(|rejections| encoding.encode(&trace_export_response(rejections))),
+        response.map(|response| encoding.encode(&response)),
     )
 }
 
@@ -210,14 +231,12 @@ async fn export_metrics(
     body: BodyResult,
 ) -> Response {
     let encoding = request_encoding(&headers);
-    let stored = async {
-        observe
-            .ingest_metrics(decompressed_body(&headers, body)?, encoding)
-            .await
-    };
+    let response = observe
+        .ingest_metrics(compressed_body(&headers, body), encoding)
+        .await;
     otlp_response(
         &headers,
-        stored.await.map(|response| encoding.encode(&response)),
+        response.map(|response| encoding.encode(&response)),
     )
 }
 
@@ -227,14 +246,12 @@ async fn export_logs(
     body: BodyResult,
 ) -> Response {
     let encoding = request_encoding(&headers);
-    let result = async {
-        observe
-            .ingest_logs(decompressed_body(&headers, body)?, encoding)
-            .await
-    };
+    let response = observe
+        .ingest_logs(compressed_body(&headers, body), encoding)
+        .await;
     otlp_response(
         &headers,
-        result.await.map(|response| encoding.encode(&response)),
+        response.map(|response| encoding.encode(&response)),
     )
 }
 
@@ -244,19 +261,21 @@ async fn ingest_zipkin_spans(
     body: BodyResult,
 ) -> Response {
     let encoding = request_encoding(&headers);
-    let read = |request: Bytes| match encoding {
+    let read = move |request: Bytes| match encoding {
         Encoding::Protobuf => diwan_wire_otlp::read_zipkin_protobuf(request),
         Encoding::Json => diwan_wire_otlp::read_zipkin_json(&request),
     };
 
-    let spans = decompressed_body(&headers, body)
-        .and_then(|request| read_repaired(request, (encoding, MessageType::ZipkinSpans), read));
-    let batch = spans.map(SpanBatch::new);
-    let is_empty = batch.as_ref().is_ok_and(SpanBatch::is_empty);
+    let format = (encoding, MessageType::ZipkinSpans);
+    let decode = move |request| read_repaired(request, format, read).map(SpanBatch::new);
+    let body = compressed_body(&headers, body);
 
-    match observe.ingest_spans(IngestProtocol::Zipkin, batch).await {
+    match observe
+        .ingest_spans(IngestProtocol::Zipkin, body, decode)
+        .await
+    {
         // Zipkin has no partial success, so the client learns only of a complete failure.
-        Ok(rejections) if is_empty && rejections.spans > 0 => {
+        Ok((rejections, false)) if rejections.spans > 0 => {
             IngestError::Malformed(rejections.reason).into_text_response()
         }
         Ok(_) => StatusCode::ACCEPTED.into_response(),

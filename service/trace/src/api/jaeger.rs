@@ -15,9 +15,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use diwan_core_clock::unix_ns;
 use diwan_wire_otlp::{KeyValue, Span, Value, from_hex, to_hex};
-use serde_json::{Value as Json_, json};
+use serde_json::{Value as JsonValue, json};
 
 use super::TraceService;
+use super::loading::{LoadResult, memory_error_status, write_json};
 use super::nodes::ResultGaps;
 use super::times::parse_duration_ns;
 use crate::store::{
@@ -63,9 +64,15 @@ fn first_parameter<'a>(pairs: &'a [(String, String)], key: &str) -> Option<&'a s
     values.next().map(|(_, value)| value.as_str())
 }
 
-fn success_response(data: Vec<Json_>, gaps: &ResultGaps) -> Response {
+/// Returns the field `errors` of a response that has data.
+fn partial_errors(gaps: &ResultGaps) -> JsonValue {
+    let error = |message| [json!({ "code": StatusCode::PARTIAL_CONTENT.as_u16(), "msg": message })];
+    json!(gaps.omission().map(error))
+}
+
+fn success_response(data: Vec<JsonValue>, gaps: &ResultGaps) -> Response {
     let total = data.len();
-    let body = json!({ "data": data, "total": total, "limit": 0, "offset": 0, "errors": null });
+    let body = json!({ "data": data, "total": total, "limit": 0, "offset": 0, "errors": partial_errors(gaps) });
     gaps.add_header(Json(body).into_response())
 }
 
@@ -77,7 +84,7 @@ fn error_response(status: StatusCode, reason: &str) -> Response {
 
 async fn list_services(State(observe): State<TraceService>) -> Response {
     let (names, gaps) = observe.services().await;
-    success_response(names.into_iter().map(Json_::String).collect(), &gaps)
+    success_response(names.into_iter().map(JsonValue::String).collect(), &gaps)
 }
 
 async fn list_operation_names(
@@ -91,7 +98,7 @@ async fn list_operation_names(
         .map(|operation| operation.name)
         .collect();
     names.dedup();
-    success_response(names.into_iter().map(Json_::String).collect(), &gaps)
+    success_response(names.into_iter().map(JsonValue::String).collect(), &gaps)
 }
 
 async fn list_operations(
@@ -239,7 +246,7 @@ async fn find_traces(
         .map(|(_, id)| id.as_str())
         .collect();
 
-    let (traces, gaps) = if requested_ids.is_empty() {
+    let loaded = if requested_ids.is_empty() {
         match parse_search_query(&pairs) {
             Ok(query) if query.service.is_some() => observe.search_traces(query).await,
             Ok(_) => {
@@ -258,27 +265,41 @@ async fn find_traces(
         }
     };
 
-    traces_response(&traces, &gaps)
+    traces_response(loaded).await
 }
 
 const INVALID_ID_MESSAGE: &str = "invalid trace ID: expected up to 32 hexadecimal digits";
 
-fn traces_response(traces: &[(TraceId, Vec<TraceNode>)], gaps: &ResultGaps) -> Response {
-    let traces = traces
-        .iter()
-        .map(|(id, nodes)| trace_to_json(id, nodes, gaps));
-    success_response(traces.collect(), gaps)
+async fn traces_response(loaded: LoadResult) -> Response {
+    let loaded = match loaded {
+        Ok(loaded) => loaded,
+        Err(error) => return error_response(memory_error_status(error), &error.to_string()),
+    };
+
+    let total = loaded.traces.len();
+    let errors = partial_errors(&loaded.gaps);
+    let before = r#"{"data":["#.to_owned();
+    let after = format!(r#"],"total":{total},"limit":0,"offset":0,"errors":{errors}}}"#);
+
+    let warning = loaded.gaps.description();
+    let write_trace = move |(id, nodes): (TraceId, Vec<TraceNode>), out: &mut Vec<u8>| {
+        write_json(&trace_to_json(&id, &nodes, warning.as_deref()), out);
+    };
+    loaded.into_response([before, after], write_trace).await
 }
 
 async fn get_trace(State(observe): State<TraceService>, Path(id): Path<String>) -> Response {
     let Some(id) = from_hex::<16>(&id) else {
         return error_response(StatusCode::BAD_REQUEST, INVALID_ID_MESSAGE);
     };
-    let (traces, gaps) = observe.load_awaiting_buffered_spans(id).await;
-    if traces.is_empty() {
-        gaps.add_header(error_response(StatusCode::NOT_FOUND, "trace not found"))
-    } else {
-        traces_response(&traces, &gaps)
+    match observe.load_awaiting_buffered_spans(id).await {
+        Ok(loaded) if loaded.traces.is_empty() => {
+            let message = loaded.gaps.qualify_not_found("trace not found");
+            loaded
+                .gaps
+                .add_header(error_response(StatusCode::NOT_FOUND, &message))
+        }
+        loaded => traces_response(loaded).await,
     }
 }
 
@@ -308,7 +329,10 @@ async fn list_dependencies(
         min: end.saturating_sub(lookback),
         max: end,
     };
-    let (links, gaps) = observe.dependencies(range, false).await;
+    let (links, gaps) = match observe.dependencies(range, false).await {
+        Ok(dependencies) => dependencies,
+        Err(error) => return error_response(memory_error_status(error), &error.to_string()),
+    };
     let links = links.into_iter().map(|it| (it.caller, it.callee, it.calls));
 
     let service = first_parameter(&pairs, "service");
@@ -323,7 +347,7 @@ async fn list_dependencies(
 }
 
 /// Converts a trace to Jaeger's JSON model.
-fn trace_to_json(id: &TraceId, nodes: &[TraceNode], gaps: &ResultGaps) -> Json_ {
+fn trace_to_json(id: &TraceId, nodes: &[TraceNode], warning: Option<&str>) -> JsonValue {
     let trace = to_hex(id);
     let mut process_ids = HashMap::new();
     let mut processes = serde_json::Map::new();
@@ -347,11 +371,11 @@ fn trace_to_json(id: &TraceId, nodes: &[TraceNode], gaps: &ResultGaps) -> Json_ 
         span_to_json(&trace, node, process)
     });
 
-    let spans: Vec<Json_> = spans.collect();
-    json!({ "traceID": trace, "spans": spans, "processes": processes, "warnings": gaps.description().map(|text| [text]) })
+    let spans: Vec<JsonValue> = spans.collect();
+    json!({ "traceID": trace, "spans": spans, "processes": processes, "warnings": warning.map(|text| [text]) })
 }
 
-fn span_to_json(trace: &str, node: &TraceNode, process: &str) -> Json_ {
+fn span_to_json(trace: &str, node: &TraceNode, process: &str) -> JsonValue {
     let span = &node.entry.span;
 
     let reference = |kind: &str, trace: &str, span: &[u8]| json!({ "refType": kind, "traceID": trace, "spanID": to_hex(span) });
@@ -367,7 +391,7 @@ fn span_to_json(trace: &str, node: &TraceNode, process: &str) -> Json_ {
 
     let logs = span.events.iter().map(|event| {
         let name = (!event.name.is_empty()).then(|| KeyValue::text("event", event.name.as_str()));
-        let fields: Vec<Json_> = name.iter().chain(&event.attributes).map(to_tag).collect();
+        let fields: Vec<JsonValue> = name.iter().chain(&event.attributes).map(to_tag).collect();
         json!({ "timestamp": event.time_unix_nano / 1_000, "fields": fields })
     });
 
@@ -390,8 +414,8 @@ fn span_to_json(trace: &str, node: &TraceNode, process: &str) -> Json_ {
 }
 
 /// Returns the span's attributes and its other OTLP fields as Jaeger tags.
-fn span_tags(node: &TraceNode, span: &Span) -> Vec<Json_> {
-    let mut tags: Vec<Json_> = span.attributes.iter().map(to_tag).collect();
+fn span_tags(node: &TraceNode, span: &Span) -> Vec<JsonValue> {
+    let mut tags: Vec<JsonValue> = span.attributes.iter().map(to_tag).collect();
     let mut add = |attribute: KeyValue| tags.push(to_tag(&attribute));
     add(KeyValue::text("span.kind", kind_name(span.kind)));
 
@@ -434,9 +458,9 @@ fn span_tags(node: &TraceNode, span: &Span) -> Vec<Json_> {
     tags
 }
 
-fn to_tag(attribute: &KeyValue) -> Json_ {
+fn to_tag(attribute: &KeyValue) -> JsonValue {
     let (kind, value) = match attribute.value() {
-        None => ("string", Json_::String(String::new())),
+        None => ("string", JsonValue::String(String::new())),
         Some(value @ Value::Bool(_)) => ("bool", plain(value)),
         // JavaScript would round such a number.
         Some(Value::Int(int)) if int.unsigned_abs() >= 1 << 53 => ("int64", int.to_string().into()),

@@ -9,15 +9,19 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use diwan_wire_otlp::{ExportTraceServiceRequest, ResourceSpans, ScopeSpans, from_hex, to_hex};
-use serde_json::json;
+use diwan_wire_otlp::{KeyValue, ResourceSpans, ScopeSpans, from_hex, to_hex};
+use serde_json::{Value, json};
 
 use super::jaeger::add_tag_conditions;
+use super::loading::{LoadResult, LoadedTrace, LoadedTraces, memory_error_status, write_json};
 use super::nodes::ResultGaps;
 use super::times::{parse_duration_ns, parse_timestamp_ns};
 use super::{TraceService, jaeger_filter};
-use crate::store::{NanosecondRange, SpanQuery, TraceId};
+use crate::store::{NanosecondRange, SpanQuery};
 use crate::trace::{TraceNode, kind_name, summarize_trace};
+
+/// The attribute in which Jaeger reports a problem with a span.
+const WARNINGS_ATTRIBUTE: &str = "@jaeger@warnings";
 
 type QueryPairs = Parameters<Vec<(String, String)>>;
 
@@ -33,6 +37,14 @@ pub(super) fn v3_routes() -> Router<TraceService> {
 fn error_response(status: StatusCode, reason: &str) -> Response {
     let error = json!({ "httpCode": status.as_u16(), "message": reason });
     (status, Json(json!({ "error": error }))).into_response()
+}
+
+/// Returns a response with a list. An incomplete one has the additional field `warnings`.
+fn list_response(mut body: Value, gaps: &ResultGaps) -> Response {
+    if let Some(omission) = gaps.omission() {
+        body["warnings"] = json!([omission]);
+    }
+    gaps.add_header(Json(body).into_response())
 }
 
 /// Returns the parameter `key`, or its older snake-case form such as `query.start_time_min`.
@@ -57,7 +69,7 @@ fn first_parameter<'a>(pairs: &'a [(String, String)], key: &str) -> Option<&'a s
 
 async fn list_services(State(observe): State<TraceService>) -> Response {
     let (services, gaps) = observe.services().await;
-    gaps.add_header(Json(json!({ "services": services })).into_response())
+    list_response(json!({ "services": services }), &gaps)
 }
 
 async fn list_operations(
@@ -74,7 +86,7 @@ async fn list_operations(
     let operations: Vec<_> = matching
         .map(|operation| json!({ "name": operation.name, "spanKind": kind_name(operation.kind) }))
         .collect();
-    gaps.add_header(Json(json!({ "operations": operations })).into_response())
+    list_response(json!({ "operations": operations }), &gaps)
 }
 
 fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
@@ -137,95 +149,132 @@ fn parse_search_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
     Ok(query)
 }
 
+/// A response with an error, which is boxed because it is large.
+type Rejection = Box<Response>;
+
+fn check_loaded(loaded: LoadResult) -> Result<LoadedTraces, Rejection> {
+    loaded.map_err(|error| error_response(memory_error_status(error), &error.to_string()).into())
+}
+
 async fn search_traces(
     observe: &TraceService,
     pairs: &[(String, String)],
-) -> Result<(Vec<(TraceId, Vec<TraceNode>)>, ResultGaps), Box<Response>> {
+) -> Result<LoadedTraces, Rejection> {
     let query = parse_search_query(pairs)
         .map_err(|reason| error_response(StatusCode::BAD_REQUEST, &reason))?;
-    Ok(observe.search_traces(query).await)
+    check_loaded(observe.search_traces(query).await)
 }
 
-/// Returns the traces as an OTLP response, with spans grouped by resource and scope.
-fn traces_response((traces, gaps): (Vec<(TraceId, Vec<TraceNode>)>, ResultGaps)) -> Response {
-    if traces.is_empty() {
-        return gaps.add_header(error_response(StatusCode::NOT_FOUND, "No traces found"));
-    }
-
+/// Groups the spans of a trace by resource and scope.
+fn to_resource_spans(nodes: Vec<TraceNode>) -> Vec<ResourceSpans> {
     let mut resource_spans: Vec<ResourceSpans> = Vec::new();
-    for (_, nodes) in traces {
-        let mut indexes = HashMap::new();
-        for TraceNode { entry, .. } in nodes {
-            let key = (
-                std::sync::Arc::as_ptr(&entry.resource),
-                std::sync::Arc::as_ptr(&entry.scope),
-            );
-            let index = *indexes.entry(key).or_insert_with(|| {
-                resource_spans.push(ResourceSpans {
-                    resource: Some((*entry.resource).clone()),
-                    scope_spans: vec![ScopeSpans {
-                        scope: Some((*entry.scope).clone()),
-                        spans: Vec::new(),
-                        schema_url: entry.scope.stored_schema_url.clone(),
-                    }],
-                    schema_url: entry.resource.stored_schema_url.clone(),
-                });
-                resource_spans.len() - 1
+    let mut indexes = HashMap::new();
+    for TraceNode { entry, .. } in nodes {
+        let key = (
+            std::sync::Arc::as_ptr(&entry.resource),
+            std::sync::Arc::as_ptr(&entry.scope),
+        );
+        let index = *indexes.entry(key).or_insert_with(|| {
+            resource_spans.push(ResourceSpans {
+                resource: Some((*entry.resource).clone()),
+                scope_spans: vec![ScopeSpans {
+                    scope: Some((*entry.scope).clone()),
+                    spans: Vec::new(),
+                    schema_url: entry.scope.stored_schema_url.clone(),
+                }],
+                schema_url: entry.resource.stored_schema_url.clone(),
             });
-            resource_spans[index].scope_spans[0].spans.push(entry.span);
-        }
+            resource_spans.len() - 1
+        });
+        resource_spans[index].scope_spans[0].spans.push(entry.span);
     }
+    resource_spans
+}
 
-    let result = json!({ "result": ExportTraceServiceRequest { resource_spans } });
-    gaps.add_header(Json(result).into_response())
+/// Returns the traces as an OTLP response. If it is incomplete, the first span of each trace has a
+/// warning.
+async fn traces_response(loaded: Result<LoadedTraces, Rejection>) -> Response {
+    let loaded = match loaded {
+        Ok(loaded) if loaded.traces.is_empty() => {
+            let message = loaded.gaps.qualify_not_found("No traces found");
+            return loaded
+                .gaps
+                .add_header(error_response(StatusCode::NOT_FOUND, &message));
+        }
+        Ok(loaded) => loaded,
+        Err(response) => return *response,
+    };
+
+    let omission = loaded.gaps.omission();
+    let write_trace = move |(_, mut nodes): LoadedTrace, out: &mut Vec<u8>| {
+        if let Some((first, omission)) = nodes.first_mut().zip(omission.as_deref()) {
+            first
+                .entry
+                .span
+                .attributes
+                .push(KeyValue::text(WARNINGS_ATTRIBUTE, omission));
+        }
+        for (index, resource) in to_resource_spans(nodes).iter().enumerate() {
+            if index > 0 {
+                out.push(b',');
+            }
+            write_json(resource, out);
+        }
+    };
+
+    let frame = [r#"{"result":{"resourceSpans":["#, "]}}"].map(str::to_owned);
+    loaded.into_response(frame, write_trace).await
 }
 
 async fn find_traces(
     State(observe): State<TraceService>,
     Parameters(pairs): QueryPairs,
 ) -> Response {
-    match search_traces(&observe, &pairs).await {
-        Ok(traces) => traces_response(traces),
-        Err(response) => *response,
-    }
+    traces_response(search_traces(&observe, &pairs).await).await
 }
 
 async fn get_trace(State(observe): State<TraceService>, Path(id): Path<String>) -> Response {
-    match from_hex::<16>(&id) {
-        Some(id) => traces_response(observe.load_awaiting_buffered_spans(id).await),
-        None => error_response(
-            StatusCode::BAD_REQUEST,
-            "malformed parameter trace_id: expected up to 32 hexadecimal digits",
-        ),
-    }
+    let Some(id) = from_hex::<16>(&id) else {
+        let reason = "malformed parameter trace_id: expected up to 32 hexadecimal digits";
+        return error_response(StatusCode::BAD_REQUEST, reason);
+    };
+    traces_response(check_loaded(observe.load_awaiting_buffered_spans(id).await)).await
+}
+
+fn write_summary((id, nodes): LoadedTrace, out: &mut Vec<u8>) {
+    let summary = summarize_trace(&nodes);
+    let services = summary.services.iter().map(|(name, (spans, errors))| {
+        json!({ "name": name, "spanCount": spans, "errorSpanCount": errors })
+    });
+
+    let summary = json!({
+        "traceId": to_hex(&id),
+        "rootServiceName": summary.service,
+        "rootOperationName": summary.operation,
+        "minStartTimeUnixNano": summary.start_ns.to_string(),
+        "maxEndTimeUnixNano": summary.end_ns.to_string(),
+        "spanCount": summary.spans,
+        "errorSpanCount": summary.errors,
+        "orphanSpanCount": summary.orphans,
+        "services": services.collect::<Vec<_>>(),
+    });
+    write_json(&summary, out);
 }
 
 async fn list_trace_summaries(
     State(observe): State<TraceService>,
     Parameters(pairs): QueryPairs,
 ) -> Response {
-    let (traces, gaps) = match search_traces(&observe, &pairs).await {
-        Ok(result) => result,
+    let loaded = match search_traces(&observe, &pairs).await {
+        Ok(loaded) => loaded,
         Err(response) => return *response,
     };
 
-    let summaries = traces.iter().map(|(id, nodes)| {
-        let summary = summarize_trace(nodes);
-        let services = summary.services.iter();
-        let services = services.map(|(name, (spans, errors))| json!({ "name": name, "spanCount": spans, "errorSpanCount": errors }));
-        json!({
-            "traceId": to_hex(id),
-            "rootServiceName": summary.service,
-            "rootOperationName": summary.operation,
-            "minStartTimeUnixNano": summary.start_ns.to_string(),
-            "maxEndTimeUnixNano": summary.end_ns.to_string(),
-            "spanCount": summary.spans,
-            "errorSpanCount": summary.errors,
-            "orphanSpanCount": summary.orphans,
-            "services": services.collect::<Vec<_>>(),
-        })
-    });
-
-    let summaries = json!({ "summaries": summaries.collect::<Vec<_>>() });
-    gaps.add_header(Json(summaries).into_response())
+    let after = match loaded.gaps.omission() {
+        Some(omission) => format!(r#"],"warnings":{}}}"#, json!([omission])),
+        None => "]}".to_owned(),
+    };
+    loaded
+        .into_response([r#"{"summaries":["#.to_owned(), after], write_summary)
+        .await
 }

@@ -10,6 +10,7 @@ mod jaeger;
 mod jaeger_filter;
 mod jaeger_v3;
 mod kept;
+mod loading;
 mod lookout;
 mod nodes;
 mod times;
@@ -18,9 +19,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use diwan_core_http::server::DecompressError;
+use bytes::Bytes;
+use diwan_core_http::server::{DecompressError, decompress};
+use diwan_core_net::admission::{
+    TELEMETRY_MEMORY, TelemetryMemory, TelemetryMemoryError, TelemetryWork,
+};
 use diwan_service_role::{LocalMetrics, SamplesError};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 pub use diwan_core_http::server::DECOMPRESSED_BYTES_MAX as REQUEST_BYTES_MAX;
 pub use fuzz::{api_parser_seeds, fuzz_api_parsers};
@@ -28,6 +34,13 @@ pub use nodes::{GAPS_HEADER, NODES_CLASS, PeerNodes, PeerPosition};
 
 use crate::activity::{ActivityTracker, SenderStatistics};
 use crate::store::{Rejections, SpanBatch, SpanStore, StoreError};
+
+/// Maximum number of requests that are decoded at the same time.
+const CONCURRENT_DECODERS_MAX: usize = 2;
+/// Maximum number of queries that read the store at the same time.
+const CONCURRENT_READERS_MAX: usize = 8;
+/// The usual memory of a request until it is stored, as a multiple of its decompressed size.
+const REQUEST_EXPANSION: usize = 8;
 
 /// Ingestion protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +98,8 @@ pub struct TraceService {
     nodes: Option<PeerNodes>,
     /// Names of the nodes that did not respond to the last request.
     unresponsive_nodes: Arc<Mutex<BTreeSet<String>>>,
+    decoders: Arc<Semaphore>,
+    readers: Arc<Semaphore>,
 }
 
 impl TraceService {
@@ -100,6 +115,8 @@ impl TraceService {
             forwarders: None,
             nodes: None,
             unresponsive_nodes: Arc::default(),
+            decoders: Arc::new(Semaphore::new(CONCURRENT_DECODERS_MAX)),
+            readers: Arc::new(Semaphore::new(CONCURRENT_READERS_MAX)),
         }
     }
 
@@ -119,40 +136,63 @@ impl TraceService {
         &self.received
     }
 
-    /// Stores a decoded batch, or counts the request as malformed if decoding failed.
+    /// Decompresses and decodes a request off the node's main thread, so that a large one delays no
+    /// other role. The caller keeps the returned memory until it has stored the result.
+    async fn decode_request<T: Send + 'static>(
+        &self,
+        body: CompressedBody,
+        decode: impl FnOnce(Bytes) -> Result<T, IngestError> + Send + 'static,
+    ) -> Result<(T, TelemetryMemory), IngestError> {
+        let permit = self.decoders.clone().acquire_owned().await;
+        let decoding = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let request = decompress(&body.encoding, body.bytes)?;
+            let mut memory = TelemetryMemory::new(&TELEMETRY_MEMORY, TelemetryWork::Ingestion);
+            memory.grow_to(REQUEST_EXPANSION * request.len())?;
+            Ok((decode(request)?, memory))
+        });
+
+        let stopped = |error: tokio::task::JoinError| IngestError::Unavailable(error.to_string());
+        decoding.await.map_err(stopped)?
+    }
+
+    /// Decodes and stores a request with spans. Returns the rejected spans, and whether any other
+    /// span was stored.
     async fn ingest_spans(
         &self,
         protocol: IngestProtocol,
-        decoded: Result<SpanBatch, IngestError>,
-    ) -> Result<Rejections, IngestError> {
+        body: Result<CompressedBody, IngestError>,
+        decode: impl FnOnce(Bytes) -> Result<SpanBatch, IngestError> + Send + 'static,
+    ) -> Result<(Rejections, bool), IngestError> {
         self.received.requests[protocol as usize].fetch_add(1, Relaxed);
-        match decoded {
-            Ok(mut batch) => {
-                let request =
-                    Some(std::mem::take(&mut batch.request)).filter(|_| !batch.is_empty());
-                let forwarded = self.forwarders.as_ref().zip(request);
+        let decode_with_statistics = |request| {
+            let batch = decode(request)?;
+            let resources = batch.calls_by_resource();
+            let senders =
+                resources.map(|(resource, spans)| SenderStatistics::new(resource, &spans));
+            let senders = Vec::from_iter(senders);
+            Ok((batch, senders))
+        };
 
-                let senders = batch
-                    .calls_by_resource()
-                    .map(|(resource, spans)| SenderStatistics::new(resource, &spans));
-                let senders: Vec<SenderStatistics> = senders.collect();
-
-                let rejections = self.store.add_batch(batch).await?;
-                for statistics in senders {
-                    self.activity.count_sender(&statistics);
-                    self.kept.mark_kept(statistics.failed);
-                }
-
-                if let Some((forwarders, request)) = forwarded {
-                    forward::enqueue_request(&forwarders.traces, request).await;
-                }
-                Ok(rejections)
-            }
-            Err(error) => {
+        let decoded = async { self.decode_request(body?, decode_with_statistics).await }.await;
+        let ((mut batch, senders), _memory) = decoded.inspect_err(|error| {
+            if !matches!(error, IngestError::Unavailable(_)) {
                 self.received.malformed[protocol as usize].fetch_add(1, Relaxed);
-                Err(error)
             }
+        })?;
+
+        let has_spans = !batch.is_empty();
+        let request = std::mem::take(&mut batch.request);
+        let rejections = self.store.add_batch(batch).await?;
+        for statistics in senders {
+            self.activity.count_sender(&statistics);
+            self.kept.mark_kept(statistics.failed);
         }
+
+        if let Some(forwarders) = self.forwarders.as_ref().filter(|_| has_spans) {
+            forward::enqueue_request(&forwarders.traces, request).await;
+        }
+        Ok((rejections, has_spans))
     }
 
     /// Runs a store query on the blocking thread pool.
@@ -161,10 +201,19 @@ impl TraceService {
         query: impl FnOnce(&SpanStore) -> T + Send + 'static,
     ) -> Option<T> {
         let store = self.store.clone();
-        tokio::task::spawn_blocking(move || query(&store))
-            .await
-            .ok()
+        let permit = self.readers.clone().acquire_owned().await;
+        let reading = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            query(&store)
+        });
+        reading.await.ok()
     }
+}
+
+/// The body of a request, with the name of its compression.
+struct CompressedBody {
+    bytes: Bytes,
+    encoding: String,
 }
 
 /// Reason why an ingestion request was rejected.
@@ -193,8 +242,14 @@ impl From<DecompressError> for IngestError {
     fn from(error: DecompressError) -> Self {
         match error {
             DecompressError::Malformed(reason) => Self::Malformed(reason),
-            DecompressError::TooLarge => Self::TooLarge(error.to_string()),
+            DecompressError::TooLarge(_) => Self::TooLarge(error.to_string()),
         }
+    }
+}
+
+impl From<TelemetryMemoryError> for IngestError {
+    fn from(error: TelemetryMemoryError) -> Self {
+        SamplesError::from(error).into()
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use bytes::Bytes;
+use diwan_core_net::admission::TelemetryMemoryError;
 use diwan_storage_service_host::{Caller, PendingCall};
 use diwan_wire_admin::observe::{Dependency, ObserveStatus};
 use diwan_wire_otlp::{from_hex, to_hex};
@@ -18,12 +19,12 @@ use tokio::task::JoinSet;
 
 use super::TraceService;
 use super::kept::KeptResponse;
+use super::loading::{encode_spans_for_peer, reserve_for_links};
 use crate::activity::ServiceActivity;
 use crate::store::{
     LOADED_SPANS_MAX, NanosecondRange, Operation, ServiceLinks, ServiceStatistics, SpanQuery,
-    TraceId, read_entries, write_entries,
+    TraceId,
 };
-use crate::trace::{TraceNode, arrange_as_tree};
 
 /// Message class of trace requests between nodes.
 pub const NODES_CLASS: &str = "diwan.observe";
@@ -88,7 +89,7 @@ pub(super) struct ResultGaps {
     /// Nodes that did not respond, each with its error.
     nodes: BTreeMap<String, String>,
     /// Whether the result was truncated.
-    has_more: bool,
+    pub(super) has_more: bool,
     /// Descriptions of lost spans, by application and reason.
     lost: Vec<String>,
 }
@@ -102,6 +103,21 @@ impl ResultGaps {
             response.headers_mut().insert(GAPS_HEADER, value);
         }
         response
+    }
+
+    /// Returns the description if the result lacks spans that the cluster has. Spans that were lost
+    /// earlier do not count, because no repetition of the query can return them.
+    pub(super) fn omission(&self) -> Option<String> {
+        self.description()
+            .filter(|_| self.has_more || !self.nodes.is_empty())
+    }
+
+    /// Returns `message`, followed by the reason why the missing traces may exist after all.
+    pub(super) fn qualify_not_found(&self, message: &str) -> String {
+        match self.omission() {
+            Some(omission) => format!("{message}; {omission}"),
+            None => message.to_owned(),
+        }
     }
 
     /// Returns a description of the gaps, or `None` if there are none.
@@ -189,10 +205,8 @@ impl TraceService {
             }
             PeerRequest::Load(ids) => {
                 let ids: Vec<TraceId> = ids.iter().filter_map(|id| from_hex(id)).collect();
-                let encoded = self.query_store(move |store| {
-                    write_entries(store.load_traces(&ids).into_values().flatten().collect())
-                });
-                return Some(encoded.await?.into());
+                let encoded = self.query_store(move |store| encode_spans_for_peer(store, &ids));
+                return Some(encoded.await?.ok()?.into());
             }
             PeerRequest::Operations => serde_json::to_vec(&self.store.operations()),
             PeerRequest::Links(range) => {
@@ -220,7 +234,7 @@ impl TraceService {
     }
 
     /// Sends a request to all other nodes concurrently and collects their responses.
-    async fn query_other_nodes<T: Send + 'static, E: ToString + 'static>(
+    pub(super) async fn query_other_nodes<T: Send + 'static, E: ToString + Send + 'static>(
         &self,
         request_body: &PeerRequest,
         read: fn(&[u8]) -> Result<T, E>,
@@ -247,9 +261,9 @@ impl TraceService {
                     response = call => response.map_err(|error| error.to_string()),
                     true = has_probe_timed_out(probe) => Err("still not responding".to_owned()),
                 };
-                let decoded = response
-                    .and_then(|response| read(&response).map_err(|error| error.to_string()));
-                (name, decoded)
+                let decode = move || read(&response?).map_err(|error| error.to_string());
+                let decoded = tokio::task::spawn_blocking(decode).await;
+                (name, decoded.unwrap_or_else(|error| Err(error.to_string())))
             });
         }
 
@@ -352,55 +366,6 @@ impl TraceService {
         (found.into_iter().map(|(id, _)| id).collect(), gaps)
     }
 
-    /// Loads the traces in the order of `ids`, and reports any spans that the cluster has lost.
-    pub(super) async fn load_traces_with_losses(
-        &self,
-        ids: Vec<TraceId>,
-    ) -> (Vec<(TraceId, Vec<TraceNode>)>, ResultGaps) {
-        let ((traces, gaps), (status, _)) = tokio::join!(self.load_traces(ids), self.status());
-        (traces, gaps.with_lost_spans(&status))
-    }
-
-    /// Loads the traces from all nodes, in the order of `ids`.
-    pub(super) async fn load_traces(
-        &self,
-        ids: Vec<TraceId>,
-    ) -> (Vec<(TraceId, Vec<TraceNode>)>, ResultGaps) {
-        if ids.is_empty() {
-            return Default::default();
-        }
-
-        let request = PeerRequest::Load(ids.iter().map(|id| to_hex(id)).collect());
-        let (others, mut gaps) = self.query_other_nodes(&request, read_entries).await;
-
-        let traces = self.query_store(move |store| {
-            let mut spans = store.load_traces(&ids);
-            for (trace, entry) in others.into_iter().flatten() {
-                spans.entry(trace).or_default().push(entry);
-            }
-            let count: usize = spans.values().map(Vec::len).sum();
-            let found = ids
-                .into_iter()
-                .filter_map(|id| Some((id, arrange_as_tree(spans.remove(&id)?))));
-            (found.collect(), count >= LOADED_SPANS_MAX)
-        });
-
-        let (traces, has_more) = traces.await.unwrap_or_default();
-        gaps.has_more |= has_more;
-        (traces, gaps)
-    }
-
-    /// Finds the traces that match `query` and loads them.
-    pub(super) async fn search_traces(
-        &self,
-        query: SpanQuery,
-    ) -> (Vec<(TraceId, Vec<TraceNode>)>, ResultGaps) {
-        let (ids, mut gaps) = self.find_trace_ids(query).await;
-        let (traces, load_gaps) = self.load_traces_with_losses(ids).await;
-        gaps.merge(load_gaps);
-        (traces, gaps)
-    }
-
     /// Returns the operations of all services, from all nodes.
     pub(super) async fn operations(&self) -> (Vec<Operation>, ResultGaps) {
         let (others, gaps) = self
@@ -441,7 +406,8 @@ impl TraceService {
         &self,
         range: NanosecondRange,
         with_errors: bool,
-    ) -> (Vec<Dependency>, ResultGaps) {
+    ) -> Result<(Vec<Dependency>, ResultGaps), TelemetryMemoryError> {
+        let _memory = reserve_for_links(&self.store)?;
         let request = if with_errors {
             PeerRequest::LinksWithErrors(range)
         } else {
@@ -454,7 +420,7 @@ impl TraceService {
             others.into_iter().for_each(|other| links.merge(other));
             links.dependencies()
         });
-        (links.await.unwrap_or_default(), gaps)
+        Ok((links.await.unwrap_or_default(), gaps))
     }
 
     /// Returns the statistics of a service's operations, summed over all nodes.
@@ -499,6 +465,6 @@ async fn has_probe_timed_out(probe: Option<PendingCall>) -> bool {
     }
 }
 
-fn parse_json<T: DeserializeOwned>(response: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(response).map_err(|error| error.to_string())
+fn parse_json<T: DeserializeOwned>(response: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(response)
 }

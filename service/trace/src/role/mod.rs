@@ -2,7 +2,7 @@
 //! replicated log. Each node stores the spans that it receives.
 
 mod access;
-mod cors;
+
 mod metrics;
 
 use std::collections::HashMap;
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::request::Parts;
+use diwan_core_http::server::CorsPolicy;
 use diwan_core_http::server::Syntax;
 use diwan_core_http::server::serve_with_pool;
 use diwan_core_metrics::Readings;
@@ -186,7 +187,7 @@ impl Config {
             node.serve_http(
                 key,
                 addr,
-                cors::with_cors(&self.cors_origins, access.guard(router)),
+                cors_policy(&self.cors_origins).apply(access.guard(router)),
             )
         };
 
@@ -292,5 +293,18 @@ impl Running for TraceService {
 
     fn stop(&self) -> Task<'_, ()> {
         Box::pin(async { self.store().stop() })
+    }
+}
+
+/// Lets the SDKs in the pages of `origins` send their telemetry.
+fn cors_policy(origins: &[String]) -> CorsPolicy {
+    CorsPolicy {
+        origins: origins.to_vec(),
+        covers_path: |path| {
+            ["/v1/traces", "/v1/logs", "/v1/metrics", "/api/v2/spans"].contains(&path)
+        },
+        methods: "POST",
+        // `navigator.sendBeacon` always includes credentials. These routes ignore cookies.
+        allows_credentials: true,
     }
 }

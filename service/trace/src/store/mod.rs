@@ -5,6 +5,7 @@ mod batch;
 mod block;
 mod bloom;
 mod builder;
+mod expiry_clock;
 mod filter;
 mod index;
 mod limits;
@@ -292,13 +293,23 @@ impl SpanStore {
     /// Returns the unmodified spans of these traces, at most [`LOADED_SPANS_MAX`]. Blocks on disk
     /// I/O.
     pub fn load_traces(&self, ids: &[TraceId]) -> HashMap<TraceId, Vec<SpanEntry>> {
-        self.load_up_to(ids, LOADED_SPANS_MAX)
+        self.load_traces_while(ids, |_| true)
+    }
+
+    /// Like [`Self::load_traces`], but stops at the first span for which `admit` returns false.
+    pub fn load_traces_while(
+        &self,
+        ids: &[TraceId],
+        admit: impl FnMut(&SpanEntry) -> bool,
+    ) -> HashMap<TraceId, Vec<SpanEntry>> {
+        self.load_up_to(ids, LOADED_SPANS_MAX, admit)
     }
 
     fn load_up_to(
         &self,
         ids: &[TraceId],
         mut remaining: usize,
+        mut admit: impl FnMut(&SpanEntry) -> bool,
     ) -> HashMap<TraceId, Vec<SpanEntry>> {
         let wanted: HashSet<TraceId> = ids.iter().copied().collect();
         let fingerprints: Vec<u32> = ids.iter().map(trace_fingerprint).collect();
@@ -313,6 +324,9 @@ impl SpanStore {
             entries.truncate(remaining);
             remaining -= entries.len();
             for (trace, entry) in entries {
+                if !admit(&entry) {
+                    return traces;
+                }
                 traces.entry(trace).or_default().push(entry);
             }
             if remaining == 0 {
@@ -411,7 +425,7 @@ mod tests {
             store.add(vec![spans]).await.unwrap();
         }
 
-        assert_eq!(store.load_up_to(&[trace], 95)[&trace].len(), 95);
+        assert_eq!(store.load_up_to(&[trace], 95, |_| true)[&trace].len(), 95);
         assert_eq!(store.load_traces(&[trace])[&trace].len(), 200);
         // A search returns the trace only once.
         assert_eq!(store.find_traces(&SpanQuery::default()), [(trace, 19)]);

@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use diwan_core_clock::unix_ms;
 use tokio::sync::oneshot;
 
 use super::batch::SpanBatch;
 use super::builder::{BatchIndexMap, BlockBuilder};
+use super::expiry_clock::ExpiryClock;
 use super::segment::{self, MERGING_EXTENSION, Segment};
 use super::{Retention, StoreError, StoreState};
 
@@ -38,6 +39,8 @@ pub(super) struct WriteJob {
 }
 
 pub(super) struct SpanWriter {
+    started: Instant,
+    expiry_clock: ExpiryClock,
     directory: PathBuf,
     retention: Retention,
     shared: Arc<StoreState>,
@@ -50,8 +53,14 @@ impl SpanWriter {
     pub(super) fn new(directory: PathBuf, retention: Retention, shared: Arc<StoreState>) -> Self {
         let index = shared.index.read();
         let last = index.last_number;
+        let blocks = index.segments.values().flatten();
+        let received_ms = blocks.map(|block| block.summary.received_ms);
+        let expiry_clock = ExpiryClock::new(received_ms, retention.keep, unix_ms());
         drop(index);
+
         Self {
+            started: Instant::now(),
+            expiry_clock,
             directory,
             retention,
             shared,
@@ -251,7 +260,9 @@ impl SpanWriter {
     /// Deletes segments whose newest span has expired, and the oldest segments while the store
     /// exceeds its size limit.
     fn delete_expired_segments(&mut self) {
-        let oldest_ms = unix_ms().saturating_sub(self.retention.keep.as_millis() as u64);
+        let oldest_ms = self
+            .expiry_clock
+            .oldest_kept_ms(unix_ms(), self.started.elapsed());
         let mut index = self.shared.index.write();
         let mut bytes = index.size().bytes;
 

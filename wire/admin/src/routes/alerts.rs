@@ -36,6 +36,18 @@ routes! {
         "Enable a built-in alert",
         [.returns::<Revision>()];
 
+    LIST_SILENCES: Get "/metrics/v1/silences", Viewer,
+        "List the silences",
+        [.returns::<SilenceList>()];
+
+    CREATE_SILENCE: Post "/metrics/v1/silences", Operator,
+        "Suppress the notifications of some alerts for a period",
+        [.body::<NewSilence>().returns::<Silence>()];
+
+    DELETE_SILENCE: Delete "/metrics/v1/silences/{id}", Operator,
+        "End and delete a silence",
+        [.returns::<Revision>()];
+
     LIST_RECEIVERS: Get "/metrics/v1/receivers", Viewer,
         "List the receivers of notifications",
         [.returns::<ReceiverList>()];

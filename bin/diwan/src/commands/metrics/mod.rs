@@ -1,8 +1,11 @@
 //! `diwan metrics`: queries the metrics store, and manages its rules and receivers.
 
+mod config;
+mod delete;
 mod query;
 mod receivers;
 mod rules;
+mod silences;
 mod status;
 
 use std::process::ExitCode;
@@ -27,6 +30,13 @@ enum Command {
     Query(query::Query),
     /// Show the numbers of series, the largest metrics and the dropped samples
     Status,
+    /// List the scrape targets with their health
+    Targets,
+    /// Manage the cluster's prometheus.yml
+    #[command(subcommand)]
+    Config(config::Command),
+    /// Delete all samples of the selected series from all nodes
+    Delete(delete::Delete),
     /// Manage recording and alerting rules
     #[command(subcommand)]
     Rules(rules::Command),
@@ -35,6 +45,9 @@ enum Command {
     /// Manage the receivers of notifications
     #[command(subcommand)]
     Receivers(receivers::Command),
+    /// Suppress the notifications of some alerts for a period
+    #[command(subcommand)]
+    Silences(silences::Command),
 }
 
 impl RunCommand for Metrics {
@@ -45,9 +58,13 @@ impl RunCommand for Metrics {
         match self.command {
             Command::Query(query) => query.run(api)?,
             Command::Status => api.get(&["status"]).print(status::format_status)?,
+            Command::Targets => api.get(&["targets"]).print(config::format_targets)?,
+            Command::Config(command) => command.run(api)?,
             Command::Rules(command) => command.run(api)?,
             Command::Alerts => api.get(&["alerts"]).print(rules::format_alerts)?,
             Command::Receivers(command) => command.run(api)?,
+            Command::Silences(command) => command.run(api)?,
+            Command::Delete(delete) => return delete.run(api),
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -38,8 +38,11 @@ pub(super) struct Put {
     #[arg(long, value_parser = receiver_kind_parser())]
     kind: ReceiverKind,
     /// File with the URL, or - for standard input
-    #[arg(long, value_name = "FILE")]
-    url_file: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "to")]
+    url_file: Option<PathBuf>,
+    /// Address of the kind email; can be repeated
+    #[arg(long, value_name = "ADDRESS")]
+    to: Vec<String>,
     /// File with the secret that signs messages to DingTalk or Feishu
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -78,7 +81,13 @@ impl Command {
             Self::Put(put) => {
                 let settings = ReceiverSettings {
                     kind: put.kind,
-                    url: read_trimmed(&put.url_file)?,
+                    url: put
+                        .url_file
+                        .as_deref()
+                        .map(read_trimmed)
+                        .transpose()?
+                        .unwrap_or_default(),
+                    to: put.to,
                     secret: put.secret_file.as_deref().map(read_trimmed).transpose()?,
                     headers: put.headers_file.as_deref().map(read_trimmed).transpose()?,
                     selector: put.selector,

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use diwan_core_terminal::time::format_time;
-use diwan_core_terminal::{columns, format_count, read_text};
-use diwan_wire_admin::alerts::{AlertList, RuleFile, RuleKind, RuleList, RuleStatus};
+use diwan_core_terminal::{columns, format_count, read_text, replace_control_chars};
+use diwan_wire_admin::alerts::{ActiveAlert, AlertList, RuleFile, RuleKind, RuleList, RuleStatus};
 use serde_json::json;
 
 use crate::api::Api;
@@ -110,7 +110,7 @@ impl Command {
 pub(super) fn print_warnings(warnings: &[String]) {
     warnings
         .iter()
-        .for_each(|warning| eprintln!("warning: {warning}"));
+        .for_each(|warning| eprintln!("warning: {}", replace_control_chars(warning)));
 }
 
 fn format_rules(
@@ -144,6 +144,16 @@ fn format_rules(
     text
 }
 
+/// Returns the state of an alert, with the reason why it sends no notification.
+fn describe_state(alert: &ActiveAlert) -> String {
+    let state = alert.state();
+    match alert.silenced_by.first() {
+        Some(id) => format!("{state} (silence {id})"),
+        None if alert.withheld => format!("{state} (a node is missing)"),
+        None => state.to_owned(),
+    }
+}
+
 pub(super) fn format_alerts(
     AlertList {
         alerts, warnings, ..
@@ -166,6 +176,6 @@ pub(super) fn format_alerts(
     });
 
     columns!(for (name, labels, alert) in rows;
-        "ALERT" => name, "STATE" => alert.state(), "SINCE" => format_time(alert.active_ms as u64),
+        "ALERT" => name, "STATE" => describe_state(&alert), "SINCE" => format_time(alert.active_ms as u64),
         "LABELS" => labels, "SUMMARY" => alert.annotations.get("summary").cloned())
 }

@@ -23,13 +23,36 @@ fn sum_counts(
     sums
 }
 
-pub(super) fn format_status(MetricsStatus { nodes, warnings }: MetricsStatus) -> String {
+pub(super) fn format_status(
+    MetricsStatus {
+        nodes,
+        mut warnings,
+    }: MetricsStatus,
+) -> String {
+    for NodeMetricsStatus {
+        node,
+        discovery_errors,
+        ..
+    } in &nodes
+    {
+        warnings.extend(
+            discovery_errors
+                .iter()
+                .map(|error| format!("{node}: {error}")),
+        );
+    }
+
     let mut parts = vec![columns!(for entry in &nodes;
         "NODE" => &entry.node, "SERIES" => entry.series, "SAMPLES" => entry.samples, "BYTES" => entry.bytes,
         "CORRUPT" => entry.corrupt, "TARGETS" => entry.targets, "FAILING" => entry.failing_targets)];
     parts.push(
         columns!(for (name, series) in sum_counts(&nodes, |entry| &entry.largest).into_iter().take(10);
         "LARGEST METRICS" => name, "SERIES" => series),
+    );
+
+    parts.push(
+        columns!(for (name, series) in sum_counts(&nodes, |entry| &entry.largest_jobs).into_iter().take(10);
+        "LARGEST JOBS" => name, "SERIES" => series),
     );
 
     let sources = nodes

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::rules::report::format_timestamp;
 use crate::rules::state::{Notification, StringPairs, fingerprint};
 
-/// Maximum number of alerts in one request to Alertmanager or a webhook.
+/// Maximum number of alerts in one request to Alertmanager.
 const ALERTS_PER_REQUEST: usize = 500;
 /// The time after which Alertmanager resolves an alert that it has not received again. It outlasts
 /// a restart of the cluster.
@@ -17,15 +17,18 @@ const VALIDITY_MS: i64 = 15 * 60_000;
 pub(in crate::rules) const TEXT_BYTES_MAX: usize = 2_000;
 /// Maximum size of a line in a chat message.
 const LINE_BYTES_MAX: usize = 400;
+/// Maximum number of alerts of one state that an email lists.
+const ALERTS_PER_EMAIL: usize = 100;
 
-/// Divides notifications into messages. Those of one alert stay in their order.
+/// Divides notifications into messages. A webhook or an email gets each group whole, because the
+/// status of a message is that of the group.
 pub(in crate::rules) fn split_into_messages(
     kind: ReceiverKind,
     notifications: &[Notification],
 ) -> Vec<Vec<&Notification>> {
     let mut groups = BTreeMap::<&str, Vec<&Notification>>::new();
     for notification in notifications {
-        let key = if kind == ReceiverKind::Webhook {
+        let key = if matches!(kind, ReceiverKind::Webhook | ReceiverKind::Email) {
             notification.alert.name()
         } else {
             ""
@@ -33,7 +36,7 @@ pub(in crate::rules) fn split_into_messages(
         groups.entry(key).or_default().push(notification);
     }
 
-    let chunk_size = if matches!(kind, ReceiverKind::Alertmanager | ReceiverKind::Webhook) {
+    let chunk_size = if kind == ReceiverKind::Alertmanager {
         ALERTS_PER_REQUEST
     } else {
         usize::MAX
@@ -57,8 +60,14 @@ fn status_name(notification: &Notification) -> &'static str {
 ///
 /// Source: prometheus/prometheus:notifier/alert.go
 pub(super) fn alertmanager_body(notifications: &[&Notification], now_ms: i64) -> Value {
-    let alert = |Notification { alert, resolved_ms }: &&Notification| {
+    let alert = |Notification {
+                     alert,
+                     resolved_ms,
+                     chart_url,
+                     ..
+                 }: &&Notification| {
         json!({
+            "generatorURL": chart_url,
             "labels": alert.labels,
             "annotations": alert.annotations,
             "startsAt": format_timestamp(alert.fired_ms),
@@ -75,7 +84,11 @@ fn common_pairs<'a>(mut label_sets: impl Iterator<Item = &'a StringPairs>) -> St
 }
 
 /// Returns the body that Alertmanager sends to a webhook, for alerts with the same name.
-pub(super) fn webhook_body(receiver: &str, notifications: &[&Notification]) -> Value {
+pub(super) fn webhook_body(
+    receiver: &str,
+    console_url: &str,
+    notifications: &[&Notification],
+) -> Value {
     let name = notifications
         .first()
         .map_or("", |notification| notification.alert.name());
@@ -86,7 +99,7 @@ pub(super) fn webhook_body(receiver: &str, notifications: &[&Notification]) -> V
             "annotations": notification.alert.annotations,
             "startsAt": format_timestamp(notification.alert.fired_ms),
             "endsAt": format_timestamp(notification.resolved_ms),
-            "generatorURL": "",
+            "generatorURL": notification.chart_url,
             "fingerprint": format!("{:016x}", fingerprint(&notification.alert.labels)),
         })
     };
@@ -98,7 +111,7 @@ pub(super) fn webhook_body(receiver: &str, notifications: &[&Notification]) -> V
         "groupLabels": { "alertname": name },
         "commonLabels": common_pairs(notifications.iter().map(|notification| &notification.alert.labels)),
         "commonAnnotations": common_pairs(notifications.iter().map(|notification| &notification.alert.annotations)),
-        "externalURL": "",
+        "externalURL": console_url,
         "version": "4",
         "groupKey": format!("{{}}:{{alertname={name:?}}}"),
         "truncatedAlerts": 0,
@@ -124,17 +137,79 @@ fn sanitize_line(text: &str) -> String {
     line + "\n"
 }
 
+/// Returns a line with an alert's summary and labels, and a second one with its description.
 fn describe_alert(Notification { alert, .. }: &Notification) -> String {
-    let summary = ["summary", "description", "message"]
-        .iter()
-        .find_map(|key| alert.annotations.get(*key));
+    let annotations = ["summary", "description", "message"].into_iter();
+    let mut texts = annotations
+        .filter_map(|key| alert.annotations.get(key))
+        .map(|text| text.trim());
     let labels = alert.labels.iter().filter(|(name, _)| *name != "alertname");
     let labels = Vec::from_iter(labels.map(|(name, value)| format!("{name}={value}"))).join(", ");
-    sanitize_line(&match summary {
-        Some(summary) if labels.is_empty() => format!("- {}", summary.trim()),
-        Some(summary) => format!("- {} ({labels})", summary.trim()),
+
+    let summary = texts.next();
+    let first_line = sanitize_line(&match summary {
+        Some(summary) if labels.is_empty() => format!("- {summary}"),
+        Some(summary) => format!("- {summary} ({labels})"),
         None => format!("- {labels}"),
-    })
+    });
+
+    match texts.find(|text| !text.is_empty() && Some(*text) != summary) {
+        Some(description) => first_line + &sanitize_line(&format!("  {description}")),
+        None => first_line,
+    }
+}
+
+/// Returns a line for the runbook of an alert and one for its chart, if it has them.
+fn link_lines(notification: &Notification) -> Vec<String> {
+    let runbook = notification.alert.annotations.get("runbook_url");
+    let runbook = runbook.map(|url| sanitize_line(&format!("Runbook: {}", url.trim())));
+    // The URL of a chart is percent-encoded, and would be useless if it were shortened.
+    let chart = Some(&notification.chart_url).filter(|url| !url.is_empty());
+    runbook
+        .into_iter()
+        .chain(chart.map(|url| format!("Chart: {url}\n")))
+        .collect()
+}
+
+fn heading_line(status: &str, count: usize, name: &str) -> String {
+    sanitize_line(&format!("[{}:{count}] {name}", status.to_uppercase()))
+}
+
+/// Returns the subject and the text of an email about the alerts of one group.
+pub(in crate::rules) fn email_content(notifications: &[&Notification]) -> (String, String) {
+    let mut subject = None;
+    let mut text = String::new();
+    for status in ["firing", "resolved"] {
+        let has_status = |notification: &&Notification| status_name(notification) == status;
+        let alerts = Vec::from_iter(notifications.iter().copied().filter(has_status));
+        let Some(first) = alerts.first() else {
+            continue;
+        };
+
+        let heading = heading_line(status, alerts.len(), first.alert.name());
+        subject.get_or_insert_with(|| heading.trim_end().to_owned());
+        text += &heading;
+        text.extend(
+            alerts
+                .iter()
+                .copied()
+                .take(ALERTS_PER_EMAIL)
+                .map(describe_alert),
+        );
+        if let Some(unlisted @ 1..) = alerts.len().checked_sub(ALERTS_PER_EMAIL) {
+            text += &format!("{unlisted} more: run `diwan metrics alerts`\n");
+        }
+        text.push('\n');
+    }
+
+    text.extend(
+        notifications
+            .first()
+            .copied()
+            .into_iter()
+            .flat_map(link_lines),
+    );
+    (subject.unwrap_or_default(), text)
 }
 
 /// Returns a chat message with a heading for each alert name, and as many alerts as fit.
@@ -165,23 +240,32 @@ pub(in crate::rules) fn chat_text(notifications: &[&Notification]) -> String {
     };
 
     // The headings come first, and then the groups take turns, so that a large one hides no other.
-    let heading = |((status, name), group): (&(&str, &str), &Vec<_>)| {
-        sanitize_line(&format!(
-            "[{}:{}] {name}",
-            status.to_uppercase(),
-            group.len()
-        ))
-    };
-    let mut sections = Vec::from_iter(groups.iter().map(heading).take_while(&mut try_reserve));
+    let headings = groups
+        .iter()
+        .map(|((status, name), group)| heading_line(status, group.len(), name));
+    let mut sections = Vec::from_iter(headings.take_while(&mut try_reserve));
+    let mut links = Vec::from_iter(groups.iter().map(|((status, _), group)| match *status {
+        "firing" => link_lines(group[0]),
+        _ => Vec::new(),
+    }));
 
     let mut listed_count = 0;
-    for _ in 0..10 {
+    for turn in 0..10 {
         for (section, group) in sections.iter_mut().zip(groups.values_mut()) {
-            if let Some(line) = group.pop().map(describe_alert).filter(&mut try_reserve) {
-                *section += &line;
+            if let Some(lines) = group.pop().map(describe_alert).filter(&mut try_reserve) {
+                *section += &lines;
                 listed_count += 1;
             }
         }
+        // The links matter more than a second alert of a group.
+        if turn == 0 {
+            links
+                .iter_mut()
+                .for_each(|lines| lines.retain(&mut try_reserve));
+        }
+    }
+    for (section, lines) in sections.iter_mut().zip(links) {
+        section.extend(lines);
     }
 
     let mut text = format!("Diwan alerts\n{}", sections.concat());

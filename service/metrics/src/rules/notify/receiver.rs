@@ -2,74 +2,119 @@
 //!
 //! The URL, the secret and the headers are credentials. No error of this module contains them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use diwan_core_http::client::{Client, Limits};
-use diwan_core_promql::{METRIC_NAME, Matcher, Query};
-use diwan_storage_spool::Endpoint;
+use diwan_service_role::{DeliveryError, MailService};
+use diwan_storage_spool::{Endpoint, EndpointError};
 use diwan_wire_admin::alerts::{ReceiverKind, ReceiverSettings};
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::message;
-use crate::rules::state::Notification;
+use super::email::Recipients;
+use super::{NotificationContext, message};
+use crate::rules::selector::{AlertSelector, InvalidSelector};
+use crate::rules::state::{Alert, Notification};
 use crate::service::now_ms;
 
-const REQUEST_LIMITS: Limits = Limits::new(Duration::from_secs(10), 1 << 20);
+const REQUEST_LIMITS: Limits =
+    Limits::new(Duration::from_secs(10), 1 << 20).with_connect_timeout(Duration::from_secs(5));
 /// Maximum size of the settings of one receiver.
 const SETTINGS_BYTES_MAX: usize = 16 << 10;
 const REPEAT_MS_MIN: u64 = 60_000;
+const ADDRESSES_MAX: usize = 20;
 const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
+/// The reason why the settings of a receiver are invalid.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(in crate::rules) struct SettingsError(String);
+pub(in crate::rules) enum SettingsError {
+    #[error("the settings of a receiver exceed 16 KiB")]
+    TooLarge,
+    #[error("the URL is invalid: expected http://HOST/PATH or https://HOST/PATH")]
+    Url,
+    #[error("the URL cannot contain a user: use the header Authorization")]
+    UserInUrl,
+    #[error(transparent)]
+    Headers(#[from] EndpointError),
+    #[error("only DingTalk and Feishu use a secret")]
+    UnusedSecret,
+    #[error("the interval of reminders must be 0 or at least one minute")]
+    RepeatInterval,
+    #[error(transparent)]
+    Selector(#[from] InvalidSelector),
+    #[error(
+        "the kind email needs 1 to 20 addresses and no URL, and the other kinds need no address"
+    )]
+    Addresses,
+    #[error("{0:?} is not an email address")]
+    Address(String),
+    #[error("email needs job.smtp_server and the scheduler on every node")]
+    NoMailServer,
+}
 
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::rules) enum SendError {
-    /// A later attempt may succeed.
-    #[error("{0}")]
-    Unavailable(String),
-    /// A retry would fail too.
-    #[error("{0}")]
-    Rejected(String),
+enum Destination {
+    Http(Endpoint),
+    Email(Arc<dyn MailService>, Recipients),
 }
 
 pub(in crate::rules) struct Receiver {
     pub(super) name: String,
     pub(super) settings: ReceiverSettings,
-    endpoint: Endpoint,
-    matchers: Vec<Matcher>,
+    destination: Destination,
+    selector: AlertSelector,
+    console_url: String,
     client: Client,
 }
 
-fn parse_selector(selector: &str) -> Result<Vec<Matcher>, SettingsError> {
-    let inner = selector
-        .trim()
-        .strip_prefix('{')
-        .and_then(|it| it.strip_suffix('}'))
-        .unwrap_or(selector);
-    // With a metric name, PromQL also accepts a selector that has only negative matchers.
-    let query = Query::parse(&format!("ALERTS{{{inner}}}"))
-        .ok()
-        .filter(Query::is_selector);
+fn http_destination(settings: &ReceiverSettings) -> Result<Destination, SettingsError> {
+    let url = &settings.url;
+    let (_, after_scheme) = url.split_once("://").ok_or(SettingsError::Url)?;
+    // The parser's own message would quote the URL.
+    Endpoint::parse(url, "").map_err(|_| SettingsError::Url)?;
+    if after_scheme
+        .split(['/', '?'])
+        .next()
+        .is_some_and(|authority| authority.contains('@'))
+    {
+        return Err(SettingsError::UserInUrl);
+    }
+    if !settings.to.is_empty() {
+        return Err(SettingsError::Addresses);
+    }
 
-    let invalid = || {
-        SettingsError(
-            r#"the selector is invalid: expected label matchers such as {severity="critical"}"#
-                .to_owned(),
-        )
-    };
+    let mut endpoint = Endpoint::parse(url, settings.headers.as_deref().unwrap_or_default())?;
+    if settings.kind == ReceiverKind::Alertmanager && !endpoint.path.contains(ALERTMANAGER_PATH) {
+        endpoint = endpoint.with_route(ALERTMANAGER_PATH);
+    } else if !endpoint.path.starts_with('/') {
+        endpoint.path.insert(0, '/');
+    }
+    Ok(Destination::Http(endpoint))
+}
 
-    let mut matchers = query
-        .and_then(|it| it.selectors().ok())
-        .ok_or_else(invalid)?
-        .concat();
-    matchers.retain(|it| it.name() != METRIC_NAME);
-    Ok(matchers)
+fn email_destination(
+    settings: &ReceiverSettings,
+    mailer: Option<Arc<dyn MailService>>,
+) -> Result<Destination, SettingsError> {
+    if !(1..=ADDRESSES_MAX).contains(&settings.to.len()) || !settings.url.is_empty() {
+        return Err(SettingsError::Addresses);
+    }
+
+    let mailer = mailer.ok_or(SettingsError::NoMailServer)?;
+    if let Some(invalid) = settings
+        .to
+        .iter()
+        .find(|address| !mailer.is_address(address))
+    {
+        return Err(SettingsError::Address(format!("{invalid:.100}")));
+    }
+    Ok(Destination::Email(
+        mailer,
+        Recipients::new(settings.to.clone()),
+    ))
 }
 
 fn hmac_sha256_base64(key: &str, message: &str) -> String {
@@ -83,67 +128,50 @@ impl Receiver {
     pub(in crate::rules) fn new(
         name: &str,
         settings: ReceiverSettings,
+        context: NotificationContext,
     ) -> Result<Self, SettingsError> {
-        let invalid = |reason: &str| Err(SettingsError(reason.to_owned()));
-        let ReceiverSettings {
-            kind,
-            url,
-            secret,
-            headers,
-            selector,
-            repeat_ms,
-            ..
-        } = &settings;
-
-        let authority = url
-            .split_once("://")
-            .and_then(|(_, rest)| rest.split(['/', '?']).next());
-        if serde_json::to_vec(&settings).map_or(0, |it| it.len()) > SETTINGS_BYTES_MAX {
-            return invalid("the settings of a receiver exceed 16 KiB");
-        } else if authority.is_none() || Endpoint::parse(url, "").is_err() {
-            return invalid("the URL is invalid: expected http://HOST/PATH or https://HOST/PATH");
-        } else if authority.is_some_and(|it| it.contains('@')) {
-            return invalid("the URL cannot contain a user: use the header Authorization");
-        } else if secret.is_some() && !matches!(kind, ReceiverKind::DingTalk | ReceiverKind::Feishu)
-        {
-            return invalid("only DingTalk and Feishu use a secret");
-        } else if repeat_ms.is_some_and(|it| (1..REPEAT_MS_MIN).contains(&it)) {
-            return invalid("the interval of reminders must be 0 or at least one minute");
+        let uses_secret = matches!(settings.kind, ReceiverKind::DingTalk | ReceiverKind::Feishu);
+        if serde_json::to_vec(&settings).map_or(0, |json| json.len()) > SETTINGS_BYTES_MAX {
+            return Err(SettingsError::TooLarge);
+        } else if settings.secret.is_some() && !uses_secret {
+            return Err(SettingsError::UnusedSecret);
+        } else if (1..REPEAT_MS_MIN).contains(&settings.repeat_ms.unwrap_or(0)) {
+            return Err(SettingsError::RepeatInterval);
         }
 
-        let mut endpoint = Endpoint::parse(url, headers.as_deref().unwrap_or_default())
-            .map_err(|error| SettingsError(error.to_string()))?;
-        if *kind == ReceiverKind::Alertmanager && !endpoint.path.contains(ALERTMANAGER_PATH) {
-            endpoint = endpoint.with_route(ALERTMANAGER_PATH);
-        } else if !endpoint.path.starts_with('/') {
-            endpoint.path.insert(0, '/');
-        }
-
-        let matchers = parse_selector(selector.as_deref().unwrap_or_default())?;
-        Ok(Self {
+        let destination = match settings.kind {
+            ReceiverKind::Email => email_destination(&settings, context.mailer)?,
+            _ => http_destination(&settings)?,
+        };
+        let mut receiver = Self {
             name: name.to_owned(),
+            selector: AlertSelector::parse(settings.selector.as_deref().unwrap_or_default())?,
             settings,
-            endpoint,
-            matchers,
+            destination,
+            console_url: context.console_url,
             client: Client::default(),
-        })
+        };
+
+        if receiver.is_chat() {
+            receiver.client = Client::default().with_proxy(context.chat_proxy);
+        }
+        Ok(receiver)
     }
 
     pub(super) fn is_chat(&self) -> bool {
-        !matches!(
+        matches!(
             self.settings.kind,
-            ReceiverKind::Alertmanager | ReceiverKind::Webhook
+            ReceiverKind::DingTalk | ReceiverKind::Feishu | ReceiverKind::WeCom
         )
     }
 
-    pub(in crate::rules) fn accepts(
-        &self,
-        Notification { alert, resolved_ms }: &Notification,
-    ) -> bool {
-        let matches = |matcher: &Matcher| {
-            matcher.matches(alert.labels.get(matcher.name()).map_or("", String::as_str))
-        };
-        (resolved_ms.is_none() || !self.settings.skip_resolved) && self.matchers.iter().all(matches)
+    pub(super) fn selects(&self, alert: &Alert) -> bool {
+        self.selector.matches(&alert.labels)
+    }
+
+    pub(in crate::rules) fn accepts(&self, notification: &Notification) -> bool {
+        let is_skipped = notification.resolved_ms.is_some() && self.settings.skip_resolved;
+        !is_skipped && self.selects(&notification.alert)
     }
 
     /// Returns the path and the body of a request. A signature is valid for one hour after `now_ms`.
@@ -152,12 +180,17 @@ impl Receiver {
         notifications: &[&Notification],
         now_ms: i64,
     ) -> (String, Value) {
-        let mut path = self.endpoint.path.clone();
+        let mut path = match &self.destination {
+            Destination::Http(endpoint) => endpoint.path.clone(),
+            Destination::Email(..) => String::new(),
+        };
         let secret = self.settings.secret.as_deref();
 
         let body = match self.settings.kind {
             ReceiverKind::Alertmanager => message::alertmanager_body(notifications, now_ms),
-            ReceiverKind::Webhook => message::webhook_body(&self.name, notifications),
+            ReceiverKind::Webhook | ReceiverKind::Email => {
+                message::webhook_body(&self.name, &self.console_url, notifications)
+            }
             // DingTalk signs the time and the secret, and expects the signature in the query.
             ReceiverKind::DingTalk | ReceiverKind::WeCom => {
                 if let Some(secret) = secret {
@@ -184,34 +217,48 @@ impl Receiver {
         (path, body)
     }
 
-    /// Makes one attempt to deliver a message.
+    /// Makes one attempt to deliver the notifications.
     pub(in crate::rules) async fn send(
         &self,
+        notifications: &[Notification],
+    ) -> Result<(), DeliveryError> {
+        for message in message::split_into_messages(self.settings.kind, notifications) {
+            match &self.destination {
+                Destination::Http(endpoint) => self.post_message(endpoint, &message).await?,
+                Destination::Email(mailer, recipients) => {
+                    recipients.send(&**mailer, &message).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn post_message(
+        &self,
+        endpoint: &Endpoint,
         notifications: &[&Notification],
-    ) -> Result<(), SendError> {
+    ) -> Result<(), DeliveryError> {
         let (path, body) = self.build_request(notifications, now_ms());
-        let request = self
-            .endpoint
+        let request = endpoint
             .request(Method::POST)
             .uri(path)
             .header(header::CONTENT_TYPE, "application/json");
 
-        match self
+        let body = body.to_string().into();
+        let error = match self
             .client
-            .send(
-                &self.endpoint.origin,
-                request,
-                body.to_string().into(),
-                REQUEST_LIMITS,
-            )
+            .send(&endpoint.origin, request, body, REQUEST_LIMITS)
             .await
         {
-            Ok(response) => self.interpret_response(response.status(), response.body()),
-            Err(diwan_core_http::client::Error::TooLarge(_)) => {
-                Err(SendError::Rejected("the response exceeds 1 MiB".to_owned()))
-            }
-            Err(error) => Err(SendError::Unavailable(self.redact(&error.to_string()))),
+            Ok(response) => return self.interpret_response(response.status(), response.body()),
+            Err(error) => error,
+        };
+
+        let reason = self.redact(&error.to_string());
+        if error.was_not_sent() {
+            return Err(DeliveryError::Unavailable(reason));
         }
+        Err(DeliveryError::NoResponse(reason))
     }
 
     /// Interprets a response. The chat services report most errors in the body, with status 200.
@@ -219,19 +266,23 @@ impl Receiver {
         &self,
         status: StatusCode,
         body: &[u8],
-    ) -> Result<(), SendError> {
+    ) -> Result<(), DeliveryError> {
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
 
         // The codes are those for a busy server and for too many messages.
         let (code, text, transient_codes): (_, _, &[i64]) = match self.settings.kind {
-            ReceiverKind::DingTalk => (&body["errcode"], &body["errmsg"], &[-1, 130_101, 410_100]),
+            ReceiverKind::DingTalk => (
+                &body["errcode"],
+                &body["errmsg"],
+                &[-1, 130_101, 410_100, 660_026],
+            ),
             ReceiverKind::WeCom => (&body["errcode"], &body["errmsg"], &[-1, 45_009, 45_033]),
             ReceiverKind::Feishu => (
                 body.get("code").unwrap_or(&body["StatusCode"]),
                 &body["msg"],
-                &[11_232, 11_233],
+                &[9_499, 11_232, 11_233],
             ),
-            ReceiverKind::Alertmanager | ReceiverKind::Webhook => (&Value::Null, &Value::Null, &[]),
+            _ => (&Value::Null, &Value::Null, &[]),
         };
 
         let reason = match code.as_i64() {
@@ -250,9 +301,9 @@ impl Receiver {
                 .as_i64()
                 .is_some_and(|code| transient_codes.contains(&code))
         {
-            return Err(SendError::Unavailable(reason));
+            return Err(DeliveryError::Unavailable(reason));
         }
-        Err(SendError::Rejected(reason))
+        Err(DeliveryError::Rejected(reason))
     }
 
     /// Removes credentials from a message of the peer, which can quote the request.

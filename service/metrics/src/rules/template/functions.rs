@@ -53,9 +53,11 @@ fn compare_values(
 }
 
 fn compile_regex(pattern: &str) -> Result<Regex, TemplateError> {
-    let result = RegexBuilder::new(pattern)
-        .size_limit(REGEX_BYTES_MAX)
-        .build();
+    let result = diwan_core_promql::translate_go_regex(pattern).and_then(|translation| {
+        Ok(RegexBuilder::new(&translation)
+            .size_limit(REGEX_BYTES_MAX)
+            .build()?)
+    });
     result.or_else(|_| {
         template_error(format_args!(
             "`{pattern:.100}` is not a valid regular expression"
@@ -207,7 +209,8 @@ pub(super) fn call_function(
         ("tableLink", [Text(expression)]) => {
             format!("/graph?g0.expr={}&g0.tab=1", escape_url_query(expression)).into()
         }
-        ("externalURL" | "pathPrefix", []) => "".into(),
+        ("externalURL", []) => environment.external_url().into(),
+        ("pathPrefix", []) => "".into(),
         ("now", []) => Float(environment.time_ms as f64 / 1e3),
         ("parseDuration", [Text(text)]) => match diwan_core_promql::parse_duration_ms(text) {
             Some(ms) => Float(ms as f64 / 1e3),

@@ -87,13 +87,19 @@ impl TemplateValue {
         }
     }
 
-    fn into_field(self, name: &str) -> Result<Self, TemplateError> {
+    fn into_field(
+        self,
+        name: &str,
+        environment: &TemplateEnvironment<'_>,
+    ) -> Result<Self, TemplateError> {
         Ok(match (self, name) {
             (Self::Labels(labels), _) => labels.get(name).into(),
             (Self::Element(element), "Labels") => Self::Labels(element.labels),
             (Self::Element(element), "Value") => Self::Float(element.value),
-            (Self::Element(_), "ExternalLabels") => Self::Labels(Labels::default()),
-            (Self::Element(_), "ExternalURL") => "".into(),
+            (Self::Element(_), "ExternalLabels") => {
+                Self::Labels(Labels::from_iter(environment.external_labels.clone()))
+            }
+            (Self::Element(_), "ExternalURL") => environment.external_url().into(),
             (other, _) => {
                 return template_error(format_args!(
                     "a {} has no field {name:.100}",
@@ -138,6 +144,16 @@ pub(super) struct Template {
 pub(super) struct TemplateEnvironment<'a> {
     pub(super) time_ms: i64,
     pub(super) query: &'a Querier<'a>,
+    pub(super) external_labels: &'a BTreeMap<String, String>,
+    /// The URL of the console.
+    pub(super) external_url: &'a str,
+}
+
+impl TemplateEnvironment<'_> {
+    /// Returns the URL without a slash at its end, because templates append a path to it.
+    fn external_url(&self) -> &str {
+        self.external_url.trim_end_matches('/')
+    }
 }
 
 impl Template {
@@ -157,7 +173,7 @@ impl Template {
         let root = TemplateValue::Element(element.clone());
         let mut scope = BTreeMap::from([("$", root.clone())]);
         for (name, field) in PREDEFINED_VARIABLES {
-            scope.insert(name, root.clone().into_field(field)?);
+            scope.insert(name, root.clone().into_field(field, environment)?);
         }
 
         let mut expansion = Expansion {
@@ -355,8 +371,8 @@ impl<'a> Expansion<'a> {
             }
         };
 
-        fields
-            .iter()
-            .try_fold(value, |value, name| value.into_field(name))
+        fields.iter().try_fold(value, |value, name| {
+            value.into_field(name, self.environment)
+        })
     }
 }

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use diwan_core_promql::Labels;
+use diwan_core_promql::{GapSensitivity, Labels, Query};
 use diwan_storage_log::LogTime;
 use diwan_storage_service_host::{Context, Output, Service as _, State};
 use diwan_wire_admin::alerts::ReceiverSettings;
 
 use crate::rules::RuleError;
-use crate::rules::alerting::{GRACE_MS, PAIRS_BYTES_MAX, TrackedAlerts, instantiate_alerts};
+use crate::rules::alerting::{
+    EvaluationScope, GRACE_MS, PAIRS_BYTES_MAX, TrackedAlerts, instantiate_alerts,
+};
 use crate::rules::file::AlertingFields;
 use crate::rules::state::{Alert, Command, Outcome, QUEUE_MAX, Rejection, RulesLedger, Transition};
 use crate::rules::template::{Template, TemplateEnvironment, VectorElement};
@@ -32,17 +34,20 @@ fn instantiate_for_series(
         &elements,
         &TemplateEnvironment {
             time_ms: 0,
+            external_labels: &[("region".into(), "east".into())].into(),
+            external_url: "http://console/",
             query: &|_| Ok(Vec::new()),
         },
     )
 }
 
-/// A leader with one rule and one receiver.
+/// A leader with one rule and one receiver. Its log has version 1, whose queue shows each change.
 #[derive(Default)]
 struct Scenario {
     rule: AlertingFields,
     ledger: RulesLedger,
     tracked: TrackedAlerts,
+    sensitivity: GapSensitivity,
     writes: usize,
 }
 
@@ -106,9 +111,12 @@ impl Scenario {
         let missing = BTreeSet::from_iter(missing.iter().map(ToString::to_string));
 
         let logged = self.ledger.alerts.get("").cloned().unwrap_or_default();
-        self.tracked = self
-            .tracked
-            .advance(&self.rule, &logged, alerts, (time_ms, &missing));
+        let scope = EvaluationScope {
+            time_ms,
+            missing_nodes: &missing,
+            sensitivity: self.sensitivity,
+        };
+        self.tracked = self.tracked.advance(&self.rule, &logged, alerts, &scope);
         let (changed, ended) = self.tracked.differences_from_log(&logged);
 
         if !changed.is_empty() || !ended.is_empty() {
@@ -253,6 +261,30 @@ fn alert_is_not_resolved_while_a_node_that_it_may_need_is_missing() {
     let mut pending = Scenario::new(30, 0);
     pending.evaluate_at(0, true, &[]);
     assert_eq!(pending.evaluate_at(60, false, &["b"]), "pending");
+}
+
+#[test]
+fn an_alert_that_a_missing_node_may_have_caused_stays_pending() {
+    // The node is missing from the start until second 1,000.
+    for (expression, first_firing_second) in [
+        ("errors > 0", 0),
+        ("sum(rate(errors[5m])) / sum(rate(calls[5m])) > 0.1", 300),
+        ("sum(increase(orders[1h])) < 100", 1_000 + GRACE_S),
+    ] {
+        let mut scenario = Scenario::new(0, 0);
+        scenario.sensitivity = Query::parse(expression).unwrap().gap_sensitivity(&|_| None);
+
+        for second in (0..=first_firing_second).step_by(10) {
+            let missing: &[&str] = if second <= 1_000 { &["b"] } else { &[] };
+            let is_firing = scenario.evaluate_at(second, true, missing) == "firing";
+            assert_eq!(
+                is_firing,
+                second == first_firing_second,
+                "{expression} at {second}"
+            );
+            assert_eq!(scenario.tracked.withheld.is_empty(), is_firing);
+        }
+    }
 }
 
 #[test]

@@ -1,14 +1,17 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use diwan_service_role::DeliveryError;
 use diwan_wire_admin::alerts::ReceiverKind::{
     self, Alertmanager, DingTalk, Feishu, WeCom, Webhook,
 };
 use diwan_wire_admin::alerts::ReceiverSettings;
 use serde_json::json;
 
-use crate::rules::notify::message::{TEXT_BYTES_MAX, chat_text, split_into_messages};
-use crate::rules::notify::receiver::{Receiver, SendError};
+use crate::rules::notify::message::{
+    TEXT_BYTES_MAX, chat_text, email_content, split_into_messages,
+};
+use crate::rules::notify::receiver::Receiver;
 use crate::rules::state::{Alert, Notification, StringPairs, fingerprint};
 
 const NOW_MS: i64 = 1_700_000_000_000;
@@ -30,10 +33,7 @@ fn build_notification(name: &str, host: &str, summary: &str, is_resolved: bool) 
         ..Alert::default()
     });
 
-    Notification {
-        alert,
-        resolved_ms: is_resolved.then_some(NOW_MS),
-    }
+    Notification::new(alert, is_resolved.then_some(NOW_MS))
 }
 
 fn receiver_settings(kind: ReceiverKind, path: &str) -> ReceiverSettings {
@@ -47,7 +47,7 @@ fn receiver_settings(kind: ReceiverKind, path: &str) -> ReceiverSettings {
 }
 
 fn build_receiver(kind: ReceiverKind, path: &str) -> Receiver {
-    Receiver::new("ops", receiver_settings(kind, path)).unwrap()
+    Receiver::new("ops", receiver_settings(kind, path), Default::default()).unwrap()
 }
 
 /// The signatures were computed with Python's `hmac` module.
@@ -134,7 +134,7 @@ fn many_alerts_are_summarised_in_one_chat_message() {
     assert_eq!(
         [DingTalk, Webhook, Alertmanager]
             .map(|kind| split_into_messages(kind, &notifications).len()),
-        [1, 3, 2]
+        [1, 2, 2]
     );
 
     let text = chat_text(&split_into_messages(WeCom, &notifications)[0]);
@@ -173,8 +173,8 @@ fn chat_text_neutralises_mentions_links_and_line_breaks() {
 
 #[test]
 fn errors_in_a_response_are_classified_and_have_no_credentials() {
-    let rejected = |reason: &str| Err(SendError::Rejected(reason.to_owned()));
-    let unavailable = |reason: &str| Err(SendError::Unavailable(reason.to_owned()));
+    let rejected = |reason: &str| Err(DeliveryError::Rejected(reason.to_owned()));
+    let unavailable = |reason: &str| Err(DeliveryError::Unavailable(reason.to_owned()));
 
     for (kind, status, body, expected) in [
         (DingTalk, 200, r#"{"errcode":0,"errmsg":"ok"}"#, Ok(())),
@@ -267,7 +267,7 @@ fn invalid_settings_are_rejected_without_being_quoted() {
         },
     ] {
         assert!(
-            !Receiver::new("ops", invalid)
+            !Receiver::new("ops", invalid, Default::default())
                 .err()
                 .unwrap()
                 .to_string()
@@ -287,7 +287,7 @@ fn a_receiver_selects_alerts_by_labels_and_state() {
             skip_resolved,
             ..receiver_settings(Webhook, "/")
         };
-        let receiver = Receiver::new("ops", settings).unwrap();
+        let receiver = Receiver::new("ops", settings, Default::default()).unwrap();
 
         let cases = [("a", false), ("a", true), ("b", false)];
         assert_eq!(
@@ -300,4 +300,27 @@ fn a_receiver_selects_alerts_by_labels_and_state() {
             expected
         );
     }
+}
+
+#[test]
+fn chats_and_emails_have_the_description_and_the_links() {
+    let mut notification = build_notification("Down", "a", "a is down", false);
+    notification.chart_url = "https://diwan/#/metrics?query=up".to_owned();
+    Arc::make_mut(&mut notification.alert)
+        .annotations
+        .extend(to_pairs(&[
+            ("description", "0 of 3 probes\npassed"),
+            ("runbook_url", "https://wiki/down"),
+        ]));
+
+    let alert = "[FIRING:1] Down\n- a is down (host=a)\n  0 of 3 probes passed\n";
+    let links = "Runbook: https://wiki/down\nChart: https://diwan/#/metrics?query=up";
+    assert_eq!(
+        chat_text(&[&notification]),
+        format!("Diwan alerts\n{alert}{links}")
+    );
+    assert_eq!(
+        email_content(&[&notification]),
+        ("[FIRING:1] Down".to_owned(), format!("{alert}\n{links}\n"))
+    );
 }

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod files;
+mod groups;
 mod messages;
 mod templates;
 

@@ -15,6 +15,8 @@ fn expand_template(source: &str, value: f64) -> Result<String, TemplateError> {
         &element,
         &TemplateEnvironment {
             time_ms: 0,
+            external_labels: &[("region".into(), "east".into())].into(),
+            external_url: "http://console/",
             query: &query,
         },
     )

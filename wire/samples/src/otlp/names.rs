@@ -1,7 +1,8 @@
 //! The Prometheus names of OpenTelemetry's metrics and attributes.
 //!
 //! Source: prometheus/otlptranslator:{metric_namer,unit_namer,label_namer}.go, with the default
-//! strategy `UnderscoreEscapingWithSuffixes`.
+//! strategy `UnderscoreEscapingWithSuffixes`. Unlike there, letters outside ASCII are kept, because
+//! all Chinese names of one length would otherwise become the same name.
 
 fn unit_name(unit: &str) -> &str {
     match unit {
@@ -49,8 +50,7 @@ fn divisor_name(unit: &str) -> &str {
 }
 
 fn split_words(text: &str) -> impl Iterator<Item = &str> {
-    let parts =
-        text.split(|character: char| !character.is_ascii_alphanumeric() && character != ':');
+    let parts = text.split(|character: char| !character.is_alphanumeric() && character != ':');
     parts.filter(|word| !word.is_empty())
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn metric_name(name: &str, units: &[String], last_word: Option<&str>)
 
 /// Returns the label name of an attribute.
 pub(crate) fn label_name(attribute: &str) -> String {
-    let name = attribute.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    let name = attribute.replace(|character: char| !character.is_alphanumeric(), "_");
     match name.as_bytes() {
         [b'0'..=b'9', ..] => format!("key_{name}"),
         [b'_', second, ..] if *second != b'_' => format!("key{name}"),

@@ -1,4 +1,4 @@
-//! Cross-origin requests, with which the SDKs in browsers send their spans.
+//! Cross-origin requests, with which pages in browsers send spans or query metrics.
 
 use std::sync::Arc;
 
@@ -8,18 +8,29 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 
-/// The routes that pages may call. Their responses reveal nothing about stored data.
-const CORS_PATHS: [&str; 4] = ["/v1/traces", "/v1/logs", "/v1/metrics", "/api/v2/spans"];
 /// Time for which a browser may cache a preflight response, in seconds. Chromium allows no more.
 const CACHE_SECONDS: u32 = 7_200;
 
-/// Returns a router that accepts spans from pages with these origins. It must wrap the check of the
-/// token, because a preflight request has none.
-pub(super) fn with_cors(origins: &[String], router: Router) -> Router {
-    router.layer(from_fn_with_state(
-        Arc::<[String]>::from(origins),
-        handle_cors,
-    ))
+/// The requests that pages of other origins may send to a port.
+#[derive(Debug)]
+pub struct CorsPolicy {
+    /// The allowed origins. One `*` in an origin stands for any text.
+    pub origins: Vec<String>,
+    /// Returns whether pages may call a path.
+    pub covers_path: fn(&str) -> bool,
+    /// The allowed methods, separated by commas.
+    pub methods: &'static str,
+    /// Whether a browser may add its cookies and logins. This is safe only if the responses reveal
+    /// nothing about stored data.
+    pub allows_credentials: bool,
+}
+
+impl CorsPolicy {
+    /// Applies the policy. `router` must include the check of the login or token, because a
+    /// preflight request has neither.
+    pub fn apply(self, router: Router) -> Router {
+        router.layer(from_fn_with_state(Arc::new(self), handle_cors))
+    }
 }
 
 /// Returns whether `origin` matches a pattern, in which one `*` stands for any text.
@@ -34,14 +45,15 @@ fn matches_origin(pattern: &str, origin: &str) -> bool {
 }
 
 async fn handle_cors(
-    State(origins): State<Arc<[String]>>,
+    State(policy): State<Arc<CorsPolicy>>,
     request: Request,
     next: Next,
 ) -> Response {
     let is_allowed = |origin: &&HeaderValue| {
         let origin = origin.to_str().unwrap_or_default();
-        CORS_PATHS.contains(&request.uri().path())
-            && origins.iter().any(|it| matches_origin(it, origin))
+        let mut patterns = policy.origins.iter();
+        (policy.covers_path)(request.uri().path())
+            && patterns.any(|pattern| matches_origin(pattern, origin))
     };
 
     let Some(origin) = request
@@ -61,7 +73,7 @@ async fn handle_cors(
         let fixed_headers = [
             (
                 header::ACCESS_CONTROL_ALLOW_METHODS,
-                HeaderValue::from_static("POST"),
+                HeaderValue::from_static(policy.methods),
             ),
             (header::ACCESS_CONTROL_MAX_AGE, CACHE_SECONDS.into()),
         ];
@@ -71,11 +83,15 @@ async fn handle_cors(
     };
 
     let headers = response.headers_mut();
-    // `navigator.sendBeacon` always includes credentials, and a browser then rejects the origin
-    // `*`. These routes ignore cookies.
+    // A browser rejects the origin `*` in the response to a request with credentials.
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    if policy.allows_credentials {
+        headers.insert(
+            header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
+            HeaderValue::from_static("true"),
+        );
+    }
     for (name, value) in [
-        (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "true"),
         (header::ACCESS_CONTROL_EXPOSE_HEADERS, "retry-after"),
         (header::VARY, "origin"),
     ] {
@@ -92,15 +108,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn cors_is_allowed_only_for_listed_origins_and_ingestion_routes() {
+    async fn cors_is_allowed_only_for_listed_origins_and_covered_paths() {
         let origins = [
             "https://*.example.com".to_owned(),
             "http://A:3000/".to_owned(),
         ];
-        let router = with_cors(
-            &origins,
-            Router::new().fallback(async || StatusCode::UNAUTHORIZED),
-        );
+        let policy = CorsPolicy {
+            origins: origins.into(),
+            covers_path: |path| ["/v1/traces", "/api/v2/spans"].contains(&path),
+            methods: "POST",
+            allows_credentials: true,
+        };
+        let router = policy.apply(Router::new().fallback(async || StatusCode::UNAUTHORIZED));
 
         for (method, path, origin, status, is_allowed) in [
             (

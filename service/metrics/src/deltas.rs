@@ -1,0 +1,303 @@
+//! Stores deltas, which a load balancer may spread over the nodes, as one total for each series.
+//!
+//! Every node passes a sender's deltas to the same owner: the first node that responds, in an order
+//! that depends only on the sender. The owner continues from the newest total in the cluster, so a
+//! change of owner looks like nothing at all, or like a counter reset if the former owner is down.
+
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use diwan_core_promql::{Matcher, Operator};
+use diwan_service_role::SamplesError;
+use diwan_storage_tsdb::{FUTURE_MS_MAX, Selection, StoreError};
+use diwan_wire_hash::fnv1a;
+use diwan_wire_samples::{Batch, Delta, DropReason, Drops, METRIC_NAME, Sample, Series, key};
+use serde::{Deserialize, Serialize};
+use tokio::task::{JoinSet, spawn_blocking};
+
+use crate::Metrics;
+use crate::ingest::unavailable_error;
+use crate::peers::PeerRequest;
+use crate::service::now_ms;
+
+/// Number of requests after which the hash of one may be forgotten.
+const REMEMBERED_REQUESTS: usize = 50_000;
+/// The period in which the owner looks for a newer total. A node's own total is at most this old.
+const TOTAL_AGE_MS_MAX: i64 = 130 * 60_000;
+
+/// The hashes of the recent requests, by which a retry differs from a second sender that reports
+/// for the same time.
+#[derive(Default)]
+pub(crate) struct RecentRequests {
+    current: HashSet<u64>,
+    previous: HashSet<u64>,
+}
+
+impl RecentRequests {
+    /// Adds a hash, and returns whether it is new.
+    fn insert(&mut self, hash: u64) -> bool {
+        if self.current.len() >= REMEMBERED_REQUESTS {
+            self.previous = std::mem::take(&mut self.current);
+        }
+        self.current.insert(hash) && !self.previous.contains(&hash)
+    }
+}
+
+/// A sample in a message: its time and the bits of its value. JSON has no NaN.
+pub(crate) type WireSample = (i64, u64);
+
+pub(crate) fn to_wire_sample(sample: &Sample) -> WireSample {
+    (sample.time_ms, sample.value.to_bits())
+}
+
+fn from_wire_sample((time_ms, bits): WireSample) -> Sample {
+    let value = f64::from_bits(bits);
+    Sample { time_ms, value }
+}
+
+/// A series on its way to the owner of its sender.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct WireSeries {
+    key: String,
+    samples: Vec<WireSample>,
+    exemplars: Vec<(String, WireSample)>,
+    /// The fields `start_ms` and `is_new` of a delta.
+    delta: Option<(Option<i64>, bool)>,
+}
+
+impl From<Series<'_>> for WireSeries {
+    fn from(series: Series<'_>) -> Self {
+        let exemplars = series.exemplars.iter();
+        Self {
+            key: series.key.to_owned(),
+            samples: series.samples.iter().map(to_wire_sample).collect(),
+            exemplars: exemplars
+                .map(|exemplar| (exemplar.labels.clone(), to_wire_sample(&exemplar.sample)))
+                .collect(),
+            delta: series.delta.map(|delta| (delta.start_ms, delta.is_new)),
+        }
+    }
+}
+
+fn batch_from_wire(all_series: Vec<WireSeries>) -> Batch {
+    let mut batch = Batch::default();
+    for series in all_series {
+        batch.start_key(&series.key);
+        batch.set_delta(series.delta.map(|(start_ms, is_new)| Delta {
+            start_ms,
+            previous: None,
+            is_new,
+        }));
+        for sample in series.samples {
+            batch.push(from_wire_sample(sample));
+        }
+        for (labels, sample) in series.exemplars {
+            batch.push_exemplar(
+                &mut Vec::from_iter(key::labels(&labels)),
+                from_wire_sample(sample),
+            );
+        }
+    }
+    batch
+}
+
+/// The owner's response.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum OwnerResponse {
+    /// The numbers of dropped samples in the order of [`DropReason::ALL`], and the first reason.
+    Stored(Vec<u64>, String),
+    Unavailable(String),
+}
+
+/// The `job` and `instance` of a sender.
+type Sender = [String; 2];
+
+fn sender_of(series_key: &str) -> Sender {
+    ["job", "instance"].map(|name| key::label(series_key, name).to_owned())
+}
+
+fn split_by_sender(batch: &Batch) -> BTreeMap<Sender, Batch> {
+    let mut parts = BTreeMap::<Sender, Batch>::new();
+    for series in batch.series() {
+        parts
+            .entry(sender_of(series.key))
+            .or_default()
+            .push_series(series);
+    }
+    parts
+}
+
+fn content_hash(batch: &Batch) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for series in batch.series() {
+        (series.key, series.delta.map(|delta| delta.start_ms)).hash(&mut hasher);
+        for sample in series.samples {
+            to_wire_sample(sample).hash(&mut hasher);
+        }
+    }
+    hasher.finish()
+}
+
+/// Returns the matchers of the series that may hold the totals of a sender's batch.
+fn total_matchers(batch: &Batch) -> Vec<Matcher> {
+    let deltas = || batch.series().filter(|series| series.delta.is_some());
+    let [job, instance] = deltas()
+        .next()
+        .map(|series| sender_of(series.key))
+        .unwrap_or_default();
+    let mut matchers = vec![
+        Matcher::new("job", Operator::Equal, &job),
+        Matcher::new("instance", Operator::Equal, &instance),
+    ];
+
+    // Without an instance, the other matchers could select most of the store.
+    if instance.is_empty() {
+        let names = deltas().map(|series| regex::escape(key::label(series.key, METRIC_NAME)));
+        let names = Vec::from_iter(HashSet::<String>::from_iter(names));
+        matchers.push(Matcher::new(
+            METRIC_NAME,
+            Operator::Matches,
+            &names.join("|"),
+        ));
+    }
+    matchers.into_iter().flatten().collect()
+}
+
+impl Metrics {
+    /// Stores a batch that has deltas. All series of a sender go to its owner, so that the other
+    /// nodes have nothing to return when the owner asks them for newer totals.
+    pub(crate) async fn store_at_owners(&self, mut batch: Batch) -> Result<Drops, SamplesError> {
+        let mut invalid_samples = Batch::default();
+        invalid_samples.drops = std::mem::take(&mut batch.drops);
+        let parts = spawn_blocking(move || split_by_sender(&batch));
+
+        let mut stores = JoinSet::new();
+        for (sender, part) in parts.await.map_err(unavailable_error)? {
+            let metrics = self.clone();
+            stores.spawn(async move { metrics.store_at_owner(&sender, part).await });
+        }
+
+        // The store counts the samples that the decoder has dropped.
+        let mut drops = Drops::default();
+        if invalid_samples.drops.total() > 0 {
+            let counted = self.store.append(invalid_samples, now_ms()).await;
+            drops = counted.map_err(unavailable_error)?;
+        }
+        for result in stores.join_all().await {
+            drops.merge(&result?);
+        }
+        Ok(drops)
+    }
+
+    /// Returns the other nodes that precede this one as the owner of a sender.
+    fn preferred_owners(&self, sender: &Sender) -> Vec<String> {
+        let rank = |node: &str| {
+            let hash = fnv1a(
+                [node, &sender[0], &sender[1]]
+                    .into_iter()
+                    .flat_map(str::bytes),
+            );
+            // The high bits of FNV hardly depend on the last bytes.
+            hash.swap_bytes()
+        };
+
+        let mut nodes = self.peers.others.borrow().clone();
+        nodes.retain(|node| rank(node) < rank(&self.peers.own_name));
+        nodes.sort_by_key(|node| rank(node));
+        nodes
+    }
+
+    async fn store_at_owner(&self, sender: &Sender, batch: Batch) -> Result<Drops, SamplesError> {
+        let owners = self.preferred_owners(sender);
+        if owners.is_empty() {
+            return self.store_as_owner(batch).await;
+        }
+
+        let encode = move || {
+            let request = PeerRequest::Deltas(batch.series().map(WireSeries::from).collect());
+            (request.encode(), batch)
+        };
+        let (request, batch) = spawn_blocking(encode).await.map_err(unavailable_error)?;
+
+        for node in owners {
+            let response = self.peers.caller.request(&node, request.clone()).await;
+            match response
+                .ok()
+                .and_then(|body| serde_json::from_slice(&body).ok())
+            {
+                Some(OwnerResponse::Stored(counts, first_reason)) => {
+                    let mut drops = Drops::default();
+                    for ((reason, _), count) in DropReason::ALL.into_iter().zip(counts) {
+                        drops.add(reason, count as usize, || first_reason.clone());
+                    }
+                    return Ok(drops);
+                }
+                Some(OwnerResponse::Unavailable(reason)) => {
+                    tracing::debug!(
+                        node,
+                        reason,
+                        "the owner of a sender cannot store its deltas"
+                    );
+                }
+                None => {}
+            }
+        }
+        self.store_as_owner(batch).await
+    }
+
+    /// Handles [`PeerRequest::Deltas`].
+    pub(crate) async fn store_for_peer(&self, series: Vec<WireSeries>) -> OwnerResponse {
+        match self.store_as_owner(batch_from_wire(series)).await {
+            Ok(drops) => {
+                let counts = DropReason::ALL.map(|(reason, _)| drops.count(reason));
+                OwnerResponse::Stored(counts.into(), drops.first_reason().to_owned())
+            }
+            Err(error) => OwnerResponse::Unavailable(error.to_string()),
+        }
+    }
+
+    /// Returns the newest totals of a sender's series, if another node has any of them.
+    async fn newest_totals(&self, batch: &Batch) -> BTreeMap<String, Sample> {
+        let mut totals = BTreeMap::<String, Sample>::new();
+        if self.peers.others.borrow().is_empty() || !batch.has_deltas() {
+            return totals;
+        }
+
+        let range_ms = now_ms() - TOTAL_AGE_MS_MAX..=now_ms() + FUTURE_MS_MAX;
+        let selection = Selection::new(&total_matchers(batch), range_ms);
+        let request = PeerRequest::LastSamples((&selection).into());
+        let mut responses: Vec<Vec<(String, WireSample)>> = self.gather_from_others(&request).await;
+
+        // This node's own total can be newer although it is no longer in the head.
+        if responses.iter().any(|samples| !samples.is_empty()) {
+            let own = self.respond_from_store(request).await;
+            responses.extend(own.and_then(|body| serde_json::from_slice(&body).ok()));
+        }
+
+        for (key, sample) in responses.into_iter().flatten() {
+            let sample = from_wire_sample(sample);
+            let newest = totals.entry(key).or_insert(sample);
+            if sample.time_ms > newest.time_ms {
+                *newest = sample;
+            }
+        }
+        totals
+    }
+
+    async fn store_as_owner(&self, mut batch: Batch) -> Result<Drops, SamplesError> {
+        let totals = self.newest_totals(&batch).await;
+        let hash = content_hash(&batch);
+        let is_new = self.recent_deltas.lock().insert(hash);
+        batch.update_deltas(|key, delta| {
+            delta.is_new |= is_new;
+            delta.previous = totals.get(key).copied();
+        });
+
+        let result = self.store.append(batch, now_ms()).await;
+        if is_new && matches!(result, Err(StoreError::Busy)) {
+            // Nothing was stored, so the retry is not a repetition.
+            self.recent_deltas.lock().current.remove(&hash);
+        }
+        result.map_err(unavailable_error)
+    }
+}

@@ -1,0 +1,262 @@
+//! Decides which messages a receiver needs. It performs no I/O and reads no clock.
+//!
+//! Source of the rules: prometheus/alertmanager:notify/dedup_stage.go
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use diwan_service_role::DELIVERY_PERIOD;
+use diwan_wire_admin::alerts::ReceiverKind;
+
+use super::receiver::Receiver;
+use crate::rules::notification_log::{NotifiedGroup, SentGroup, settings_hash};
+use crate::rules::silences::Silences;
+use crate::rules::state::{Alert, Command, Notification, RulesLedger, StoredReceiver, fingerprint};
+
+/// The interval at which Alertmanager receives the firing alerts again.
+const RESEND_MS: u64 = 60_000;
+/// The default interval of reminders for the other receivers.
+const REPEAT_MS: u64 = 4 * 3_600_000;
+/// The name under which the queue is planned like a group. No alert has this name.
+const QUEUE_GROUP: &str = "";
+
+/// The firing alerts of a group with the keys of their rules, by fingerprint.
+type FiringAlerts<'a> = BTreeMap<u64, (&'a str, &'a Arc<Alert>)>;
+
+/// The step that brings a receiver up to date about one group.
+pub(in crate::rules) struct Update {
+    pub(in crate::rules) group: String,
+    /// The content of the message. It is empty if only the record has to change.
+    pub(in crate::rules) notifications: Vec<Notification>,
+    /// The command to submit once the message has been delivered.
+    pub(in crate::rules) record: Option<Command>,
+    /// Number of resolutions and alarms that are given up because of their age.
+    pub(in crate::rules) expired: u64,
+}
+
+/// What the leader knows about a group beyond the log.
+#[derive(Clone, Default)]
+pub(in crate::rules) struct GroupMemory {
+    /// The time of this leader's last delivered message.
+    sent_ms: Option<i64>,
+    /// The alerts in the messages without a response. The receiver may have either state of them,
+    /// so it needs the current one.
+    unconfirmed: BTreeSet<u64>,
+}
+
+impl GroupMemory {
+    pub(in crate::rules) fn record_delivery(&mut self, update: &Update, now_ms: i64) {
+        self.unconfirmed.clear();
+        if !update.notifications.is_empty() {
+            self.sent_ms = Some(now_ms);
+        }
+    }
+
+    pub(in crate::rules) fn record_missing_response(&mut self, update: &Update) {
+        let notifications = update.notifications.iter();
+        let alerts = notifications.filter(|sent| !sent.is_alarm());
+        self.unconfirmed
+            .extend(alerts.map(|sent| fingerprint(&sent.alert.labels)));
+    }
+}
+
+/// The inputs from which the updates of one receiver follow.
+pub(in crate::rules) struct Planner<'a> {
+    pub(in crate::rules) ledger: &'a RulesLedger,
+    pub(in crate::rules) receiver: &'a Receiver,
+    pub(in crate::rules) silences: &'a Silences,
+    pub(in crate::rules) now_ms: i64,
+}
+
+impl Planner<'_> {
+    /// Returns the updates that are due. It removes the groups that have ended from `memories`.
+    pub(in crate::rules) fn due_updates(
+        &self,
+        memories: &mut BTreeMap<String, GroupMemory>,
+    ) -> Vec<Update> {
+        let Some(stored) = self.ledger.receivers.get(&self.receiver.name) else {
+            return Vec::new();
+        };
+        let mut updates = Vec::from_iter(self.plan_queue(stored));
+        // In version 1, a reminder would repeat an alert that is still in the queue.
+        if !self.ledger.is_upgraded && !updates.is_empty() {
+            return updates;
+        }
+
+        let firing_groups = self.ledger.firing_groups();
+        let mut names = BTreeSet::from_iter(firing_groups.keys().map(|name| (*name).to_owned()));
+        names.extend(stored.notified.keys().chain(memories.keys()).cloned());
+        names.remove(QUEUE_GROUP);
+
+        let no_alerts = FiringAlerts::new();
+        for name in names {
+            let firing = firing_groups.get(&*name).unwrap_or(&no_alerts);
+            let memory = memories.get(&name).cloned().unwrap_or_default();
+            let update = self.plan_group(stored, &name, firing, &memory);
+            if update.is_none() && firing.is_empty() {
+                memories.remove(&name);
+            }
+            updates.extend(update);
+        }
+        updates
+    }
+
+    fn is_silenced(&self, alert: &Alert) -> bool {
+        self.silences.is_silenced(&alert.labels, self.now_ms)
+    }
+
+    /// Removes the notifications about events that are too old to send. Returns their number.
+    fn remove_expired(&self, notifications: &mut Vec<Notification>) -> u64 {
+        let oldest_ms = self.now_ms - DELIVERY_PERIOD.as_millis() as i64;
+        let is_expired = |notification: &mut Notification| {
+            notification.resolved_ms.or(notification.alert.fired_ms) < Some(oldest_ms)
+        };
+        notifications.extract_if(.., is_expired).count() as u64
+    }
+
+    fn plan_queue(&self, stored: &StoredReceiver) -> Option<Update> {
+        let queued = self.ledger.queued_from(stored.position);
+        if queued.len() == 0 {
+            return None;
+        }
+
+        // After an upgrade, the changes that remain in the queue are covered by their groups.
+        let is_wanted = |notification: &&Notification| {
+            (notification.is_alarm() || !self.ledger.is_upgraded)
+                && self.receiver.accepts(notification)
+                && !self.is_silenced(&notification.alert)
+        };
+        let mut notifications = Vec::from_iter(queued.filter(is_wanted).cloned());
+
+        Some(Update {
+            group: QUEUE_GROUP.to_owned(),
+            expired: self.remove_expired(&mut notifications),
+            notifications,
+            record: Some(Command::Delivered {
+                receiver: self.receiver.name.clone(),
+                position: self.ledger.queue_end(),
+                repeated_ms: None,
+            }),
+        })
+    }
+
+    fn is_alertmanager(&self) -> bool {
+        self.receiver.settings.kind == ReceiverKind::Alertmanager
+    }
+
+    fn is_reminder_due(&self, last_message_ms: Option<i64>) -> bool {
+        let interval_ms = match self.receiver.settings.repeat_ms {
+            _ if self.is_alertmanager() => RESEND_MS,
+            None => REPEAT_MS,
+            Some(0) => u64::MAX,
+            Some(interval_ms) => interval_ms,
+        };
+        last_message_ms.is_none_or(|sent_ms| self.now_ms.abs_diff(sent_ms) >= interval_ms)
+    }
+
+    /// Returns the last message about a group. In version 1, the queue has delivered every change.
+    fn last_message(
+        &self,
+        stored: &StoredReceiver,
+        name: &str,
+        firing: &FiringAlerts<'_>,
+    ) -> NotifiedGroup {
+        if self.ledger.is_upgraded {
+            return stored.notified.get(name).cloned().unwrap_or_default();
+        }
+
+        let selected = firing
+            .iter()
+            .filter(|(_, (_, alert))| self.receiver.selects(alert));
+        NotifiedGroup {
+            firing: selected.map(|(id, _)| *id).collect(),
+            time_ms: stored.repeated_ms,
+        }
+    }
+
+    fn plan_group(
+        &self,
+        stored: &StoredReceiver,
+        name: &str,
+        firing: &FiringAlerts<'_>,
+        memory: &GroupMemory,
+    ) -> Option<Update> {
+        let last = self.last_message(stored, name, firing);
+        let sent_ids = &last.firing | &memory.unconfirmed;
+
+        // A silenced alert never causes a message. It stays in the messages of a receiver that
+        // already has it, which would otherwise take it for resolved.
+        let mut current = BTreeMap::new();
+        let mut has_new_alert = false;
+        let mut needs_reminders = false;
+        for (id, (rule, alert)) in firing
+            .iter()
+            .filter(|(_, (_, alert))| self.receiver.selects(alert))
+        {
+            let is_audible = !self.is_silenced(alert);
+            if is_audible || sent_ids.contains(id) {
+                let mut notification = Notification::new(Arc::clone(alert), None);
+                notification.rule = (*rule).to_owned();
+                current.insert(*id, notification);
+                has_new_alert |=
+                    is_audible && (!last.firing.contains(id) || memory.unconfirmed.contains(id));
+                // Alertmanager resolves an alert that it does not receive again.
+                needs_reminders |= is_audible || self.is_alertmanager();
+            }
+        }
+
+        let ended_ids = sent_ids.iter().filter(|id| !firing.contains_key(id));
+        let resolutions = ended_ids.filter_map(|id| self.ledger.resolved.get(id));
+        let resolutions = resolutions.filter(|resolution| self.receiver.accepts(resolution));
+        let mut resolutions = Vec::from_iter(resolutions.cloned());
+        let expired = self.remove_expired(&mut resolutions);
+
+        let has_message = has_new_alert
+            || !resolutions.is_empty()
+            || needs_reminders && self.is_reminder_due(memory.sent_ms.or(last.time_ms));
+
+        // Without a message, the record only loses the alerts whose end is not sent.
+        let mut content = last.clone();
+        let mut notifications = Vec::new();
+        if has_message {
+            content.firing = current.keys().copied().collect();
+            content.time_ms = Some(self.now_ms);
+            notifications.extend(current.into_values().chain(resolutions));
+        } else {
+            content.firing.retain(|id| current.contains_key(id));
+        }
+
+        (has_message || content != last).then(|| Update {
+            group: name.to_owned(),
+            notifications,
+            record: self.record_command(name, &last, content),
+            expired,
+        })
+    }
+
+    fn record_command(
+        &self,
+        group: &str,
+        last: &NotifiedGroup,
+        content: NotifiedGroup,
+    ) -> Option<Command> {
+        let receiver = self.receiver.name.clone();
+        if self.is_alertmanager() && content.firing == last.firing {
+            // Recording the messages of every minute would keep the log busy.
+            None
+        } else if self.ledger.is_upgraded {
+            Some(Command::Notified(SentGroup {
+                receiver,
+                settings_hash: settings_hash(&self.receiver.settings),
+                group: group.to_owned(),
+                content,
+            }))
+        } else {
+            Some(Command::Delivered {
+                receiver,
+                position: 0,
+                repeated_ms: content.time_ms,
+            })
+        }
+    }
+}
