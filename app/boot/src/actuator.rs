@@ -189,11 +189,14 @@ async fn get_info(State(facts): State<Facts>) -> Response {
     )
 }
 
+/// Serves `/actuator/rpc`: the services that this application provides and consumes, and its
+/// registries.
 async fn get_rpc(State(facts): State<Facts>) -> Response {
     let registries = &facts.framework.registry.servers;
     let server = facts.server.upgrade();
     let services = server.iter().flat_map(|server| server.services());
 
+    // A service name has the form `interface:version[:unique ID]`.
     let describe = |name: &str| {
         let mut parts = name.splitn(3, ':');
         let interface = parts.next().unwrap_or_default();

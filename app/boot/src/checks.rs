@@ -160,20 +160,25 @@ fn is_up(states: &[CheckState]) -> bool {
     states.iter().all(|state| state.is_up || !state.required)
 }
 
+/// Runs one health check periodically, and publishes its state at `index` of the shared list.
+/// Returns when no receiver is left.
 async fn run_check_loop(check: Check, index: usize, sender: Arc<watch::Sender<Vec<CheckState>>>) {
     let options = check.options;
-    let mut failures = 0_u32;
+    let mut consecutive_failures = 0_u32;
     let mut has_passed = false;
-    let mut unfinished = None;
+    let mut unfinished_attempt = None;
 
     while !sender.is_closed() {
-        let problem = run_attempt(&check, &mut unfinished).await.err();
-        failures = match &problem {
+        let problem = run_attempt(&check, &mut unfinished_attempt).await.err();
+        consecutive_failures = match &problem {
             None => 0,
-            Some(_) => failures.saturating_add(1),
+            Some(_) => consecutive_failures.saturating_add(1),
         };
+
+        // A check is down until it first passes. After that, it takes `tries` failures in a row to
+        // bring it down.
         has_passed |= problem.is_none();
-        let is_up = has_passed && failures < options.tries.max(1);
+        let is_up = has_passed && consecutive_failures < options.tries.max(1);
 
         sender.send_if_modified(|states| {
             let Some(state) = states.get_mut(index) else {
@@ -193,7 +198,8 @@ async fn run_check_loop(check: Check, index: usize, sender: Arc<watch::Sender<Ve
             changed
         });
 
-        tokio::time::sleep(match (failures, has_passed) {
+        // Retry a failing check sooner than usual, and most quickly during startup.
+        tokio::time::sleep(match (consecutive_failures, has_passed) {
             (0, _) => options.every,
             (..STARTUP_FAST_ATTEMPTS, false) => STARTUP_RETRY_INTERVAL,
             _ => options.every.min(RETRY_INTERVAL_MAX),

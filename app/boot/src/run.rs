@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use diwan_app_rpc::registry::{Announcement, RegistryClient, RegistryOptions, Servers};
-use diwan_app_rpc::server::HealthCheck;
+use diwan_app_rpc::server::{HealthCheck, ServerBuilder};
 use diwan_app_rpc::{Server, SetupError};
 use diwan_core_http::server::serve_with_pool;
 use diwan_core_net::admission::CLIENT_CONNECTIONS;
@@ -114,6 +114,8 @@ impl ShutdownSignals {
 /// lost.
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Runs the application from its start function until it has shut down: binds the ports, waits for
+/// the health checks, serves until a shutdown signal arrives, and then stops gracefully.
 async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     app: App<S>,
     start: impl FnOnce(App<S>) -> F,
@@ -121,19 +123,13 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     began: Instant,
 ) -> Result<()> {
     let mut signals = ShutdownSignals::new()?;
-    let within = Duration::from_millis(app.framework.server.stop_ms);
+    let stop_timeout = Duration::from_millis(app.framework.server.stop_ms);
 
     connect_tracer(&app.framework)?;
 
-    let watchdog = tokio::spawn(exit_if_start_blocks(ShutdownSignals::new()?, within));
-    let app = tokio::select! {
-        app = start(app) => Some(app),
-        () = signals.next() => None,
-    };
-    watchdog.abort();
     let Some(App {
         framework, parts, ..
-    }) = app.transpose()?
+    }) = run_start_function(|| start(app), &mut signals, stop_timeout).await?
     else {
         return Ok(());
     };
@@ -149,7 +145,8 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     } = parts;
     let framework = Arc::new(framework);
     let (phase, phases) = watch::channel(Phase::Starting);
-    let (open, gate) = watch::channel(false);
+    // The services count as unhealthy until this gate opens.
+    let (open_gate, gate) = watch::channel(false);
 
     // Bind the ports first, so that a port that is in use aborts startup before anything else
     // happens.
@@ -170,20 +167,7 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     if let Some(options) = options {
         builder = builder.options(options);
     }
-    if let Some(registry) = start_registry_client(&framework)? {
-        let mut announcement = Announcement::default();
-        if let Some(at) = admin_address {
-            announcement
-                .attributes
-                .insert("admin".to_owned(), at.to_string());
-        }
-        builder = builder.register(&registry, announcement);
-    }
-
-    let server = Arc::new(builder.start().map_err(|error| match error {
-        SetupError::Duplicate(_) => error.to_string(),
-        _ => format!("server.listen: {error}"),
-    })?);
+    let server = Arc::new(start_rpc_server(builder, &framework, admin_address)?);
 
     let checks = Checks::start(checks);
     if let Some(listener) = admin {
@@ -195,21 +179,19 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
             server: Arc::downgrade(&server),
             began,
         };
-        let mut router = actuator::router(facts).merge(routes.unwrap_or_default());
-        if admin_address.is_some_and(|at| at.ip().is_loopback()) {
-            router = actuator::reject_browsers(router);
-        }
-        tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, router));
+        let is_loopback = admin_address.is_some_and(|address| address.ip().is_loopback());
+        spawn_admin_server(listener, facts, routes, is_loopback);
     }
 
-    let started = async {
+    // The rest of startup can take arbitrarily long, so a shutdown signal interrupts it.
+    let finish_startup = async {
         checks.until(true).await;
         for (name, callback) in ready {
             run_callback(callback)
                 .await
                 .map_err(|error| format!("{name}: {error}"))?;
         }
-        open.send_replace(true);
+        open_gate.send_replace(true);
         server.ready().await;
         phase.send_replace(Phase::Serving);
         Ok::<(), String>(())
@@ -218,13 +200,13 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
     let was_started = tokio::select! {
         biased;
         () = signals.next() => Ok(false),
-        started = started => started.map(|()| true),
+        result = finish_startup => result.map(|()| true),
     };
 
     if let Ok(true) = was_started {
-        let at = server.local_addr();
+        let listen = server.local_addr();
         let admin = admin_address.map(|address| format!("http://{address}/actuator/health"));
-        tracing::info!(app = framework.app.name, listen = %at, admin, ms = began.elapsed().as_millis() as u64, "ready");
+        tracing::info!(app = framework.app.name, listen = %listen, admin, ms = began.elapsed().as_millis() as u64, "ready");
         tokio::select! {
             () = follow_health_checks(&checks, &server) => {}
             () = signals.next() => {}
@@ -233,6 +215,72 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
 
     phase.send_replace(Phase::Stopping);
     tracing::info!(app = framework.app.name, "stopping");
+    shut_down(server, stopped, stop_timeout, &mut signals).await;
+
+    // Blocking is acceptable here, because this thread has no other work left.
+    diwan_app_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
+    was_started.map(drop).map_err(Into::into)
+}
+
+/// Runs the application's start function. Returns `None` if a shutdown signal arrives first.
+async fn run_start_function<F: Future<Output = Result<App>>>(
+    start: impl FnOnce() -> F,
+    signals: &mut ShutdownSignals,
+    stop_timeout: Duration,
+) -> Result<Option<App>> {
+    let watchdog = tokio::spawn(exit_if_start_blocks(ShutdownSignals::new()?, stop_timeout));
+    let app = tokio::select! {
+        app = start() => Some(app),
+        () = signals.next() => None,
+    };
+    watchdog.abort();
+    app.transpose()
+}
+
+/// Starts the RPC server. If a registry is configured, the server registers its services there,
+/// with the admin address as an attribute.
+fn start_rpc_server(
+    mut builder: ServerBuilder,
+    framework: &Framework,
+    admin_address: Option<SocketAddr>,
+) -> Result<Server> {
+    if let Some(registry) = start_registry_client(framework)? {
+        let mut announcement = Announcement::default();
+        if let Some(address) = admin_address {
+            announcement
+                .attributes
+                .insert("admin".to_owned(), address.to_string());
+        }
+        builder = builder.register(&registry, announcement);
+    }
+
+    Ok(builder.start().map_err(|error| match error {
+        SetupError::Duplicate(_) => error.to_string(),
+        _ => format!("server.listen: {error}"),
+    })?)
+}
+
+/// Serves the actuator endpoints and the application's own `routes` in the background.
+fn spawn_admin_server(
+    listener: TcpListener,
+    facts: Facts,
+    routes: Option<axum::Router>,
+    is_loopback: bool,
+) {
+    let mut router = actuator::router(facts).merge(routes.unwrap_or_default());
+    if is_loopback {
+        router = actuator::reject_browsers(router);
+    }
+    tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, router));
+}
+
+/// Stops the application, but gives up after `within` or on another shutdown signal.
+async fn shut_down(
+    server: Arc<Server>,
+    stopped: Vec<(String, Callback)>,
+    within: Duration,
+    signals: &mut ShutdownSignals,
+) {
     let stop = stop_application(server, stopped, within);
     tokio::select! {
         ended = timeout(within, stop) => if ended.is_err() {
@@ -240,10 +288,6 @@ async fn run_lifecycle<S, F: Future<Output = Result<App>>>(
         },
         () = signals.next() => tracing::warn!("received a second shutdown signal; exiting immediately"),
     }
-
-    // Blocking is acceptable here, because this thread has no other work left.
-    diwan_app_trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
-    was_started.map(drop).map_err(Into::into)
 }
 
 fn connect_tracer(framework: &Framework) -> Result<()> {

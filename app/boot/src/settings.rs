@@ -207,6 +207,7 @@ pub fn from<S: DeserializeOwned>(
     text: &str,
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<(S, Framework), SettingsError> {
+    // Ignore a byte order mark.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let in_file =
         |error: toml::de::Error| SettingsError(format!("{file}: {}", error.to_string().trim_end()));
@@ -218,6 +219,7 @@ pub fn from<S: DeserializeOwned>(
         variable.apply_next_candidate(&mut table)?;
     }
 
+    // Errors name the file and every variable that overrides it.
     let names: Vec<&str> = variables
         .iter()
         .map(|candidate| &*candidate.variable.name)

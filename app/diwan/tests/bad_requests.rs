@@ -2,7 +2,7 @@
 //! and the connection stays usable.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use diwan::hessian::{Decode, Decoder, Dialect, Encoder, Throwable};
+use diwan::hessian::{Decode, Decoder, Encoder, Throwable};
 use diwan_wire_bolt::{FrameWriter, Head, HeaderMap, Kind, Status, write_entry};
 use diwan_wire_sofarpc::names::{REQUEST_CLASS, RESPONSE_CLASS, SERVER_EXCEPTION_CLASS};
 use diwan_wire_sofarpc::{CallResult, RequestHead, read_response, write_request};
@@ -89,12 +89,20 @@ fn summarize_response(frame: &diwan::net::bolt::OwnedFrame) -> String {
     format!("status {status:#x} {}", thrown.message.unwrap())
 }
 
+/// Asserts that the response is Bolt's error for a request that cannot be deserialized.
+#[track_caller]
+fn assert_deserialization_error(response: &diwan::net::bolt::OwnedFrame) {
+    let deserialization = "status 0x12 [Server]OriginErrorMsg: com.alipay.remoting.exception.DeserializationException: ";
+    let summary = summarize_response(response);
+    assert!(summary.starts_with(deserialization), "{summary}");
+}
+
 #[tokio::test]
 async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
     let server = start_hello_server();
     let raw = RawConnection::connect(server.local_addr());
-    let deserialization = "status 0x12 [Server]OriginErrorMsg: com.alipay.remoting.exception.DeserializationException: ";
 
+    // An unknown service.
     let response = raw
         .call(|out, id| write_call(out, id, 1, ("com.x.Nowhere:1.0", "say"), &[], |_| ()))
         .await;
@@ -103,6 +111,7 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
         "error RPC-020100010: RPC cannot find service: [com.x.Nowhere:1.0] "
     );
 
+    // An unknown method, and a known method with the wrong number of parameters.
     for (method, signatures) in [
         ("shout", &[] as &[&str]),
         ("say", &[]),
@@ -123,11 +132,7 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
     let response = raw
         .call(|out, id| write_call(out, id, 1, (HELLO, "say"), string, |_| ()))
         .await;
-    assert!(
-        summarize_response(&response).starts_with(deserialization),
-        "{}",
-        summarize_response(&response)
-    );
+    assert_deserialization_error(&response);
 
     let response = raw
         .call(|out, id| {
@@ -136,11 +141,7 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
             })
         })
         .await;
-    assert!(
-        summarize_response(&response).starts_with(deserialization),
-        "{}",
-        summarize_response(&response)
-    );
+    assert_deserialization_error(&response);
 
     let response = raw
         .call(|out, id| {
@@ -163,8 +164,9 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
         "{}",
         summarize_response(&response)
     );
-    assert!(summarize_response(&response).starts_with(deserialization));
+    assert_deserialization_error(&response);
 
+    // Codecs other than Hessian (1), which this service does not support.
     for codec in [2, 11, 12, 99] {
         let response = raw
             .call(|out, id| write_call(out, id, codec, (HELLO, "say"), string, |e| e.str("x")))
@@ -176,6 +178,7 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
         );
     }
 
+    // A Bolt request whose class is not SOFARPC's request class.
     let response = raw
         .call(|out, id| {
             FrameWriter::begin(out, Head::request(id, 1, 0), b"com.example.Nothing")
@@ -188,15 +191,12 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
         "status 0x2 No user processor found for request: com.example.Nothing"
     );
 
+    // Content that is no request object: empty, garbage, a Hessian null and a Hessian integer.
     for content in [&b""[..], b"\xff\xfe garbage", b"N", b"\x91"] {
         let response = raw
             .call(|out, id| write_raw_request(out, id, content))
             .await;
-        assert!(
-            summarize_response(&response).starts_with(deserialization),
-            "{}",
-            summarize_response(&response)
-        );
+        assert_deserialization_error(&response);
     }
 
     // A truncated header map.
@@ -230,7 +230,8 @@ async fn invalid_requests_get_sofarpc_errors_and_keep_the_connection() {
 async fn hostile_hessian_is_rejected_with_bounded_work() {
     let server = start_hello_server();
     let raw = RawConnection::connect(server.local_addr());
-    let body = |arguments: &dyn Fn(&mut Vec<u8>)| {
+    // Builds the content of a call to `say`, with raw bytes in place of its argument.
+    let content_with = |arguments: &dyn Fn(&mut Vec<u8>)| {
         let mut frame = Vec::new();
         write_call(
             &mut frame,
@@ -254,22 +255,26 @@ async fn hostile_hessian_is_rejected_with_bounded_work() {
         // Lists nested 100,000 deep.
         (
             "nested",
-            body(&|out| out.extend_from_slice(&b"Vn\x01".repeat(100_000))),
+            content_with(&|out| out.extend_from_slice(&b"Vn\x01".repeat(100_000))),
         ),
         // A list that contains itself. References 0 to 2 are the request's own containers.
         (
             "cycle",
-            body(&|out| out.extend_from_slice(b"Vn\x01\x4a\x03z")),
+            content_with(&|out| out.extend_from_slice(b"Vn\x01\x4a\x03z")),
         ),
         // A string whose declared length exceeds the request.
-        ("length", body(&|out| out.extend_from_slice(b"S\xff\xffab"))),
+        (
+            "length",
+            content_with(&|out| out.extend_from_slice(b"S\xff\xffab")),
+        ),
         // A list with a declared length of 2 billion.
         (
             "count",
-            body(&|out| out.extend_from_slice(b"Vl\x7f\xff\xff\xff")),
+            content_with(&|out| out.extend_from_slice(b"Vl\x7f\xff\xff\xff")),
         ),
     ];
 
+    // Status 0x12 is Bolt's deserialization error.
     for (name, content) in cases {
         let response = raw
             .call(|out, id| write_raw_request(out, id, &content))
@@ -280,11 +285,7 @@ async fn hostile_hessian_is_rejected_with_bounded_work() {
 
     // An expansion bomb: each list references the previous one twice, so expanding it would take
     // 2^64 steps.
-    let mut bomb = Vec::new();
-    let mut encoder = Encoder::new(Dialect::Draft, &mut bomb);
-    encoder.list_begin(None, 0);
-    encoder.list_end();
-    let bomb = body(&|out| {
+    let bomb = content_with(&|out| {
         out.extend_from_slice(b"Vn\x40");
         out.extend_from_slice(b"Vn\x00z");
         for level in 4u8..67 {
@@ -300,6 +301,7 @@ async fn hostile_hessian_is_rejected_with_bounded_work() {
         summarize_response(&response)
     );
 
+    // The server still responds to valid calls.
     assert_eq!(
         hello_client(&server).say("Ann".into()).await.unwrap(),
         "Hello, Ann!"

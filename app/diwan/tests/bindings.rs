@@ -60,6 +60,7 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             "{url}"
         );
 
+        // A large argument and result, and then objects and lists.
         let large = "x".repeat(3 << 20);
         assert_eq!(client.say(large).await.unwrap().len(), (3 << 20) + 8);
         let ann = |age| Person {
@@ -72,6 +73,7 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             "{url}"
         );
 
+        // A method without a result, a blocking method, and overloads.
         client.nothing().await.unwrap();
         assert_eq!(client.block(1).await.unwrap(), 1);
         assert_ne!(
@@ -79,6 +81,7 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             client.overloaded_two("a".into(), 1).await.unwrap()
         );
 
+        // REST and SOFARPC's Triple carry only the message of an exception, without its fields.
         match client.fail(7).await.unwrap_err() {
             RpcError::Exception(exception) => assert_eq!(exception.code, 7),
             error => {
@@ -93,6 +96,7 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             }
         }
 
+        // A panic in the method is a server error.
         assert_eq!(
             client.panic().await.unwrap_err().kind(),
             Some(ErrorKind::Server),
@@ -109,6 +113,7 @@ async fn one_port_serves_every_kind_of_method_in_every_binding() {
             "{url}"
         );
 
+        // A one-way call has no response, so poll the server's count. Each binding adds one.
         client.note("oneway".into()).unwrap();
         eventually_value_async(
             async || client.notes().await.unwrap(),
@@ -156,6 +161,7 @@ async fn versions_and_groups_select_the_service() {
         .unwrap();
 
     for binding in [Binding::Dubbo, Binding::Triple, Binding::Rest] {
+        // A row has the requested version and group, and the prefix of the service that responds.
         for (version, group, expected) in [
             ("1.0", "", Some("one ")),
             ("2", "", Some("two ")),
@@ -243,36 +249,42 @@ async fn the_xid_baggage_trace_and_deadline_cross_every_pair_of_bindings() {
         .unwrap()
         .shared();
 
+    // The client calls the relay through the first binding, and the relay calls itself through the
+    // second. The result lists the context that the last call received.
     for (first, second) in urls
         .iter()
         .flat_map(|first| urls.iter().map(move |second| (first, second)))
     {
-        let returned = ResponseBaggage::default();
+        let response_baggage = ResponseBaggage::default();
         let client = relay_client(first).with(CallOptions {
             baggage: vec![
                 ("orderId".into(), "42".into()),
                 ("group".into(), "other".into()),
             ],
-            response_baggage: Some(returned.clone()),
+            response_baggage: Some(response_baggage.clone()),
             ..CallOptions::default()
         });
 
         let call = in_span(trace.clone(), client.relay(vec![second.clone()]));
-        let arrived = in_transaction("10.0.0.1:8091:7", call).await.unwrap();
+        let received_context = in_transaction("10.0.0.1:8091:7", call).await.unwrap();
 
         // A Bolt header keeps the lower case that HTTP has given to a key. Dubbo's Triple restores it.
         let loses_case = first.ends_with("sofa") || first.starts_with("rest");
-        let order = if loses_case && second.starts_with("bolt") {
+        let expected_order_id = if loses_case && second.starts_with("bolt") {
             ""
         } else {
             "42"
         };
         assert_eq!(
-            arrived,
-            ["10.0.0.1:8091:7", order, trace.trace(), "true"],
+            received_context,
+            ["10.0.0.1:8091:7", expected_order_id, trace.trace(), "true"],
             "{first} {second}"
         );
-        assert_eq!(returned.get("served").as_deref(), Some("yes"), "{first}");
+        assert_eq!(
+            response_baggage.get("served").as_deref(),
+            Some("yes"),
+            "{first}"
+        );
     }
 }
 
@@ -300,6 +312,7 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
     // The rule names an origin, so that it does not block the call in the consumer.
     add_flow_rules(r#"[{"resource": "com.x.Relay#limited()", "limitApp": "guest", "count": 0}]"#);
 
+    // Marks each call as coming from the application `guest`.
     struct Guest;
     impl diwan::rpc::client::ClientFilter for Guest {
         fn before(
@@ -312,10 +325,10 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
         }
     }
 
-    let seen = RecordingFilter::default();
+    let recorder = RecordingFilter::default();
     let server = all_bindings_builder()
         .publish(RelayServer::new(RelayService))
-        .filter(seen.clone())
+        .filter(recorder.clone())
         .start()
         .unwrap();
 
@@ -330,6 +343,8 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
         )
         .unwrap();
 
+        // The server filter rejects the first call, the flow rule blocks the second, and the third
+        // succeeds.
         assert!(
             client
                 .forbidden()
@@ -343,12 +358,13 @@ async fn filters_and_rate_limits_apply_to_every_binding() {
         assert!(limited.retry_after().is_some(), "{url}: {limited}");
         client.relay(Vec::new()).await.unwrap();
 
-        eventually_value_async(async || seen.0.lock().len(), |count| *count == 2).await;
+        // The call that the filter rejected is not recorded.
+        eventually_value_async(async || recorder.0.lock().len(), |count| *count == 2).await;
         let expected = [
             ("com.x.Relay:1.0 limited".into(), Outcome::Failed),
             ("com.x.Relay:1.0 relay".into(), Outcome::Value),
         ];
-        assert_eq!(std::mem::take(&mut *seen.0.lock()), expected, "{url}");
+        assert_eq!(std::mem::take(&mut *recorder.0.lock()), expected, "{url}");
     }
 }
 
@@ -380,18 +396,21 @@ async fn a_stopping_provider_fails_no_call() {
             ..CallOptions::default()
         });
 
-        let slow = tokio::spawn(async move { pinned.sleep(500).await });
+        // Keep one call in flight on the provider that is about to stop.
+        let slow_call = tokio::spawn(async move { pinned.sleep(500).await });
         eventually_async("the slow call to arrive", async || {
-            stopping.in_flight() == 1 || slow.is_finished()
+            stopping.in_flight() == 1 || slow_call.is_finished()
         })
         .await;
 
-        let stopped = tokio::spawn(stopping.stop(Duration::from_secs(30)));
-        while !stopped.is_finished() {
+        // No call fails while that provider stops.
+        let stop_task = tokio::spawn(stopping.stop(Duration::from_secs(30)));
+        while !stop_task.is_finished() {
             client.say(String::new()).await.unwrap();
         }
 
-        assert_eq!(slow.await.unwrap().unwrap(), 500, "{binding}");
+        // The call in flight has completed, and all new calls go to the other provider.
+        assert_eq!(slow_call.await.unwrap().unwrap(), 500, "{binding}");
         for _ in 0..4 {
             assert_eq!(
                 client.say(String::new()).await.unwrap(),

@@ -70,14 +70,19 @@ async fn invalid_dubbo_requests_get_errors_and_keep_the_connection() {
     let (server, mut stream) = start_server_and_connect().await;
     let valid = dubbo_request("com.x.Hello", "say", STRING, "Ann");
 
+    // The low bits of byte 2 select the serialization: 2 is Hessian, and 3 is Java's own.
     let mut java_serialization = valid.clone();
-    let mut truncated = valid.clone();
-    let mut heartbeat = Vec::new();
     java_serialization[2] += 1;
+
+    // Byte 15 is the low byte of the body length, so the frame itself stays well-formed.
+    let mut truncated = valid.clone();
     truncated.truncate(valid.len() - 4);
     truncated[15] -= 4;
+
+    let mut heartbeat = Vec::new();
     write_heartbeat(&mut heartbeat, 1);
 
+    // All requests share one connection. Dubbo's status 40 is "bad request", and 20 is "OK".
     for (request, status, expected_text) in [
         (
             dubbo_request("com.x.Nowhere", "say", STRING, ""),
@@ -137,6 +142,7 @@ async fn invalid_dubbo_requests_get_errors_and_keep_the_connection() {
         (7, 1)
     );
 
+    // A frame with a negative body length cannot be skipped, so the server closes that connection.
     let mut unframed_stream = TcpStream::connect(server.local_addr()).await.unwrap();
     unframed_stream
         .write_all(b"\xda\xbb\xc2\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff")
@@ -144,6 +150,7 @@ async fn invalid_dubbo_requests_get_errors_and_keep_the_connection() {
         .unwrap();
     assert_eq!(unframed_stream.read(&mut [0]).await.unwrap_or(0), 0);
 
+    // The first connection is still open, and receives the read-only event ("R") at shutdown.
     server.stop(Duration::from_secs(30)).await;
     assert_eq!(
         read_dubbo_frame(&mut stream).await,
@@ -192,6 +199,9 @@ async fn invalid_triple_requests_get_errors_and_keep_the_connection() {
     let valid = wrapped_argument_frame("hessian4", b"\x03Ann");
     let say = "/com.x.Hello/say";
 
+    // All requests share one connection. The gRPC codes are 0 (OK), 3 (invalid argument), 8
+    // (resource exhausted), 12 (unimplemented) and 13 (internal). A raw body starts with a
+    // compression flag and a 4-byte length.
     for (path, body, code, expected_text) in [
         (
             "/com.x.Nowhere/say",
@@ -246,6 +256,7 @@ async fn invalid_triple_requests_get_errors_and_keep_the_connection() {
         sender.send_data(Bytes::from(body), true).unwrap();
 
         let (mut head, mut body) = response.await.unwrap().into_parts();
+        // The status is in the headers of a response without a body, and otherwise in the trailers.
         if !head.headers.contains_key("grpc-status") {
             while body.data().await.is_some() {}
             head.headers = body.trailers().await.unwrap().unwrap();
@@ -275,6 +286,7 @@ async fn invalid_rest_requests_get_errors_and_keep_the_connection() {
     let deep = "[".repeat(500);
     let large = " ".repeat(REQUEST_BYTES_MAX + 1);
 
+    // All requests share one connection.
     for (line, body, status, expected_text) in [
         ("POST /com.x.Nowhere/say", "[]", 404, "cannot find service"),
         (
@@ -314,6 +326,7 @@ async fn invalid_rest_requests_get_errors_and_keep_the_connection() {
         );
         stream.write_all(request.as_bytes()).await.unwrap();
 
+        // Read exactly one response, so that the connection is ready for the next request.
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             assert_ne!(

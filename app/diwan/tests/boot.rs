@@ -25,6 +25,8 @@ struct Settings {
     mode: String,
 }
 
+/// The start function of the application under test. The `mode` setting makes it fail or block in
+/// one phase of its lifecycle.
 async fn build_application(app: App<Settings>) -> Result<App> {
     let Settings { db, mode } = &app.settings;
     if mode == "refuses" {
@@ -33,6 +35,7 @@ async fn build_application(app: App<Settings>) -> Result<App> {
 
     let db = db.clone();
     let mode = mode.clone();
+    // Returns a callback that blocks its thread forever if the mode names this phase.
     let blocks_in = |phase: &'static str| {
         let blocks = mode == format!("blocks in {phase}");
         move || {
@@ -48,6 +51,7 @@ async fn build_application(app: App<Settings>) -> Result<App> {
     let app = app.on_ready("early", blocks_in("on_ready"));
     let app = app.on_stop("late", blocks_in("on_stop"));
 
+    // The only required check. A file stands in for the database.
     let database_exists = move || {
         let db = db.clone();
         async move {
@@ -68,6 +72,7 @@ async fn build_application(app: App<Settings>) -> Result<App> {
         ..frequent_check
     };
 
+    // Optional checks that misbehave, which must not affect readiness.
     let hangs = || std::future::pending::<std::result::Result<(), String>>();
     let blocks = || async {
         std::thread::sleep(Duration::MAX);
@@ -75,6 +80,7 @@ async fn build_application(app: App<Settings>) -> Result<App> {
     };
     let panics = || async { panic!("a check that panics") };
 
+    // The client never makes a call. It only has to appear as a consumer in `/actuator/rpc`.
     let client = HelloClient::direct("bolt://127.0.0.1:1", ConsumerOptions::default())?;
     let app = app
         .check_with(check("db", database_exists), frequent_check)
@@ -217,6 +223,7 @@ impl Shop {
 
 #[test]
 fn readiness_follows_the_database_health_check() {
+    // Without its database, the application is alive, but is not ready and rejects calls.
     let mut shop = Shop::start("");
     let starting = shop.wait_for_status("readiness", 500);
     assert_eq!(starting["status"], "UNKNOWN");
@@ -233,11 +240,13 @@ fn readiness_follows_the_database_health_check() {
     let hello = hello.unwrap();
     assert!(block_on(hello.say("Ann".into())).is_err());
 
+    // It becomes ready when the database appears.
     shop.set_database(true);
     let ready = shop.wait_for_status("readiness?showDetail=false", 200);
     assert_eq!(ready, json!({ "status": "UP" }));
     assert!(block_on(hello.say("Ann".into())).unwrap().contains("Ann"));
 
+    // The optional checks fail, which does not affect the overall status.
     let health = shop.get("health").1;
     assert_eq!(health["status"], "UP");
     shop.wait_for_check("panics", "the check panicked");
@@ -245,6 +254,43 @@ fn readiness_follows_the_database_health_check() {
         shop.wait_for_check(name, "the check timed out after");
     }
 
+    assert_info_and_rpc_endpoints(&shop);
+    assert_log_levels_can_be_set(&shop);
+
+    // A request with an `Origin` header comes from a browser, and is rejected.
+    let origin_header = "Origin: http://example.com\r\n";
+    assert_eq!(
+        shop.send_request("GET /actuator/info", origin_header, "")
+            .unwrap()
+            .0,
+        403
+    );
+
+    assert_metrics_show_one_connection(&shop);
+
+    // Health checks keep running after startup.
+    shop.set_database(false);
+    let unready = shop.wait_for_status("readiness", 503);
+    assert_eq!(unready["status"], "DOWN");
+    assert_eq!(shop.get("health/liveness").0, 200);
+    shop.set_database(true);
+    shop.wait_for_status("readiness", 200);
+
+    // An idle connection does not delay shutdown.
+    let _idle = TcpStream::connect(&shop.listen).unwrap();
+    let started_at = Instant::now();
+    shop.terminate();
+    assert!(shop.exits_successfully(), "{}", shop.log_output());
+    assert!(started_at.elapsed() < Duration::from_secs(10));
+    assert!(
+        shop.log_output().contains("flushed"),
+        "{}",
+        shop.log_output()
+    );
+}
+
+/// Asserts that the actuator describes the application and its services.
+fn assert_info_and_rpc_endpoints(shop: &Shop) {
     assert_eq!(
         shop.get("info").1["app"],
         json!({ "name": "shop", "version": "1.2.3" })
@@ -252,7 +298,10 @@ fn readiness_follows_the_database_health_check() {
     for side in ["provider", "consumer"] {
         assert_eq!(shop.get("rpc").1[side][0]["interfaceId"], "com.x.Hello");
     }
+}
 
+/// Asserts that a log level also applies to child modules, and that an unknown level is rejected.
+fn assert_log_levels_can_be_set(shop: &Shop) {
     let level_body = json!({ "configuredLevel": "DEBUG" }).to_string();
     assert_eq!(
         shop.send_request("POST /actuator/loggers/shop::db", "", &level_body)
@@ -274,15 +323,10 @@ fn readiness_follows_the_database_health_check() {
         .0,
         400
     );
+}
 
-    let origin_header = "Origin: http://example.com\r\n";
-    assert_eq!(
-        shop.send_request("GET /actuator/info", origin_header, "")
-            .unwrap()
-            .0,
-        403
-    );
-
+/// Asserts that both metrics formats report one open RPC connection.
+fn assert_metrics_show_one_connection(shop: &Shop) {
     let metrics = shop.get("prometheus").1;
     assert!(
         metrics
@@ -292,26 +336,6 @@ fn readiness_follows_the_database_health_check() {
     );
     let metric = shop.get("metrics/rpc.server.connections").1;
     assert_eq!(metric["measurements"][0]["value"], 1.0);
-
-    // Health checks keep running after startup.
-    shop.set_database(false);
-    let unready = shop.wait_for_status("readiness", 503);
-    assert_eq!(unready["status"], "DOWN");
-    assert_eq!(shop.get("health/liveness").0, 200);
-    shop.set_database(true);
-    shop.wait_for_status("readiness", 200);
-
-    // An idle connection does not delay shutdown.
-    let _idle = TcpStream::connect(&shop.listen).unwrap();
-    let started_at = Instant::now();
-    shop.terminate();
-    assert!(shop.exits_successfully(), "{}", shop.log_output());
-    assert!(started_at.elapsed() < Duration::from_secs(10));
-    assert!(
-        shop.log_output().contains("flushed"),
-        "{}",
-        shop.log_output()
-    );
 }
 
 #[test]

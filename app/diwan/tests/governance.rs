@@ -344,7 +344,7 @@ async fn fault_tolerance_shifts_calls_away_from_a_failing_server() {
     providers.push(Provider::new(silent_addr));
     discovery.set(NAME, providers);
 
-    let to_silent = Arc::new(AddressCallCounter {
+    let silent_calls = Arc::new(AddressCallCounter {
         addr: silent_addr,
         count: Mutex::new(0),
     });
@@ -354,12 +354,13 @@ async fn fault_tolerance_shifts_calls_away_from_a_failing_server() {
             window: Duration::from_millis(300),
             ..ToleranceRule::default()
         }),
-        filters: vec![to_silent.clone()],
+        filters: vec![silent_calls.clone()],
         ..options_with_balancer(Balancer::WeightRoundRobin)
     };
     let hello = HelloClient::discovered(&discovery, options).unwrap();
 
-    let round = async || {
+    // Sends a burst of calls, and returns how many went to the unresponsive address.
+    let send_burst = async || {
         let call = |_| {
             let hello = hello.clone();
             tokio::spawn(async move { drop(hello.say("x".into()).await) })
@@ -369,16 +370,16 @@ async fn fault_tolerance_shifts_calls_away_from_a_failing_server() {
         for call in (0..180).map(call).collect::<Vec<_>>() {
             call.await.unwrap();
         }
-        std::mem::take(&mut *to_silent.count.lock())
+        std::mem::take(&mut *silent_calls.count.lock())
     };
 
-    assert_eq!(round().await, 20, "an equal share of 180 calls");
+    assert_eq!(send_burst().await, 20, "an equal share of 180 calls");
     // The provider is evaluated when a later burst closes its window. On a busy machine, a window
     // can contain too few calls, or timeouts of the other providers.
     let mut shares = Vec::new();
     while shares.last().is_none_or(|&share| share > 5) {
         assert!(shares.len() < 20, "{shares:?}");
-        shares.push(round().await);
+        shares.push(send_burst().await);
     }
 }
 

@@ -103,6 +103,7 @@ async fn json_may_have_numbers_and_dates_as_strings_and_an_error_names_the_field
 #[tokio::test]
 async fn a_generic_call_has_the_values_and_exceptions_of_a_java_provider() {
     let (_server, consumer) = start_server_and_consumer("dubbo");
+    // Calls Dubbo's generic method `$invoke(name, parameter types, arguments)`, without types.
     let invoke = async |method: &'static str, arguments: Vec<Value<'static>>| {
         let signature = [
             "java.lang.String",
@@ -119,6 +120,7 @@ async fn a_generic_call_has_the_values_and_exceptions_of_a_java_provider() {
             .await
     };
 
+    // A map of strings is converted to the parameter's type, and the result is a map again.
     let entries = [
         ("id", "7"),
         ("day", "2024-02-29"),
@@ -132,6 +134,7 @@ async fn a_generic_call_has_the_values_and_exceptions_of_a_java_provider() {
     assert_eq!(echoed.get("id").unwrap().as_i64(), Some(7));
     assert_eq!(echoed.get("day").unwrap().as_str(), Some("2024-02-29"));
 
+    // An exception is wrapped in a `GenericException`, which names the original class.
     let Err(RpcError::Exception(thrown)) = invoke("refuse", Vec::new()).await else {
         panic!("expected an exception");
     };

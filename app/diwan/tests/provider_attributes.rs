@@ -78,6 +78,7 @@ async fn values_and_exceptions_survive_fastjson2_and_gzip() {
         let url = format!("{scheme}://{}?{query}", server.local_addr());
         let client = BillingClient::direct(&url, long_timeout_options()).unwrap();
 
+        // An enum, a date and a map with decimals and nulls make the round trip.
         let paid = client.pay(invoice.clone()).await.unwrap();
         let items: Vec<_> = paid
             .prices
@@ -91,9 +92,11 @@ async fn values_and_exceptions_survive_fastjson2_and_gzip() {
             "{url}"
         );
 
+        // Paying a second time throws.
         let thrown = Throwable::from(client.pay(paid).await.unwrap_err());
         assert_eq!(thrown.class, "java.lang.IllegalStateException", "{url}");
 
+        // Only Triple has streams. This one yields two large messages and then ends.
         if scheme == "tri" {
             let text = "x".repeat(1 << 20);
             let mut copies = client.repeat(text.clone()).await.unwrap();

@@ -131,6 +131,7 @@ async fn consumer_discovers_a_published_service() {
     let hello = HelloClient::discovered(&consumer_registry, ConsumerOptions::default()).unwrap();
     assert_eq!(hello.say("Ann".into()).await.unwrap(), "Hello, Ann!");
 
+    // The consumer sees the weight, warm-up and attributes that the provider announced.
     let providers = consumer_registry.subscribe(SERVICE).borrow().clone();
     assert_eq!(providers.len(), 1);
     assert_eq!(providers[0].addr, server.local_addr());

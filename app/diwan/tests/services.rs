@@ -215,6 +215,7 @@ async fn generic_calls_carry_any_value() {
     );
     let options = CallOptions::default();
 
+    // An object is passed and returned without a Rust type for its class.
     let response = consumer
         .generic(
             "greet",
@@ -235,6 +236,7 @@ async fn generic_calls_carry_any_value() {
         Some(30)
     );
 
+    // An exception keeps its class and its fields.
     let thrown = consumer
         .generic("fail", &["int"], &[Value::int(7)], &options)
         .await
@@ -312,6 +314,7 @@ async fn server_supports_json_protobuf_and_hessian_codecs() {
         .start()
         .unwrap();
 
+    // The JSON service accepts the default codec, Hessian (1) and JSON (12).
     for codec in [None, Some(1), Some(12)] {
         let options = ConsumerOptions {
             codec,
@@ -326,6 +329,7 @@ async fn server_supports_json_protobuf_and_hessian_codecs() {
         );
         assert_eq!(json.count(vec!["a".into()]).await.unwrap(), 1);
 
+        // Only Hessian carries an exception as an object. JSON carries its message.
         let failed = json.fail().await.unwrap_err();
         if codec == Some(1) {
             assert!(matches!(failed, RpcError::Exception(_)));
@@ -348,6 +352,7 @@ async fn server_supports_json_protobuf_and_hessian_codecs() {
     let failed = proto.fail(Text { text: "no".into() }).await.unwrap_err();
     assert!(failed.to_string().ends_with(": no"), "{failed}");
 
+    // The Protobuf service cannot be called with Hessian.
     let options = ConsumerOptions {
         codec: Some(1),
         ..ConsumerOptions::default()

@@ -61,12 +61,13 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
     fn candidate_signatures(&self, cache: &SignatureCache) -> Vec<Vec<String>> {
         let count = self.arguments.len();
         let mut candidates = Vec::new();
-        if self
-            .declared_types
-            .is_none_or(|declared| declared.len() < count)
-        {
+
+        // Unless the caller declared every type, start with the known overloads of the method, and
+        // with the signatures that worked before.
+        if !self.is_declared() {
             let mut methods = self.types.overloads(self.interface, self.method);
             methods.retain(|types| self.allows_arity_mismatch || types.len() == count);
+            // Prefer an exact number of parameters, then more parameters, then fewer.
             methods.sort_by_key(|types| (types.len() != count, types.len() < count));
             candidates.extend(methods.into_iter().map(<[String]>::to_vec));
             let cache = cache.0.lock();
@@ -74,6 +75,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             candidates.extend(cached.into_iter().flatten().cloned());
         }
 
+        // Then guess: list the possible types of each argument, and combine them.
         let mut choices: Vec<Vec<String>> = (0..count)
             .map(|index| {
                 match self
@@ -91,11 +93,12 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         } else {
             0
         };
-        for filled in 0..=padding_max {
+        // Each further round assumes one more parameter, which receives null.
+        for null_padding in 0..=padding_max {
             // Order the combinations by their total distance from the best guess for each argument.
             let distance_max: usize = choices.iter().map(|options| options.len() - 1).sum();
             let len_max = candidates.len()
-                + if filled == 0 {
+                + if null_padding == 0 {
                     SIGNATURES_TRIED_MAX
                 } else {
                     PADDED_SIGNATURES_TRIED_MAX
@@ -150,6 +153,8 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
                 continue;
             }
 
+            // If Dubbo cannot decode the arguments, a field may need a double instead of an exact
+            // number.
             let mut result = attempt(signature.clone(), values).await;
             if result.as_ref().is_err_and(is_undecodable_for_dubbo) {
                 for values in self.alternatives_with_doubles(&types) {
@@ -183,6 +188,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
                     tried.push(signature);
                 }
                 Err(error) => {
+                    // An exception comes from the method itself, so the signature was right.
                     if matches!(error, RpcError::Exception(_) | RpcError::Thrown(_)) {
                         self.cache_signature(cache, types);
                     }
@@ -195,6 +201,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             }
         }
 
+        // No signature worked. Report the error of the attempt that got furthest.
         if !decode_errors.is_empty() {
             return Err(CallError::Call(Box::new(decode_errors.swap_remove(0))));
         }
@@ -410,6 +417,7 @@ fn candidate_types(argument: &Json, types: &Types) -> Vec<String> {
         },
     };
 
+    // The known supertypes of the guess are more likely than the general alternatives.
     let parents = types.parents(&first).map(str::to_owned).collect::<Vec<_>>();
     let others = others.iter().map(ToString::to_string);
 
@@ -436,6 +444,9 @@ mod tests {
 
     /// Calls a mock Java server that matches types exactly. Returns the number of attempts and the
     /// outcome.
+    ///
+    /// A prefix of `server_signature` selects a variant: `fills ` allows a different number of
+    /// arguments, and `reads ` makes the server report a mismatch as a bad request.
     fn call_mock_server(
         cache: &SignatureCache,
         types: &Types,

@@ -147,7 +147,7 @@ impl Guard {
 
         let node = node.into();
         let guard = self.downgrade();
-        let mut message = Message {
+        let message = Message {
             app: app.into(),
             process: std::process::id(),
             ..Message::default()
@@ -155,42 +155,48 @@ impl Guard {
 
         thread::Builder::new()
             .name("guard-node".into())
-            .spawn(move || {
-                let mut previous_totals = HashMap::new();
-                let mut has_warned = false;
-                let mut kinds = Rules::default();
-                while let Some(guard) = upgrade_after_interval(&guard) {
-                    message.resources = guard.figures_since(&mut previous_totals);
-                    if message.recorded.is_empty() {
-                        message.recorded = guard.take_recorded();
-                    }
+            .spawn(move || Self::report_periodically(&guard, &node, message))?;
+        Ok(())
+    }
 
-                    match send_report(&node, &message) {
-                        Ok(response) => {
-                            has_warned = false;
-                            message.revision = response.revision;
-                            message.recorded.clear();
-                            guard.record(&response.record);
+    /// Exchanges statistics for rules with `node`, until the guard is dropped.
+    fn report_periodically(guard: &Weak<GuardState>, node: &str, mut message: Message) {
+        let mut previous_totals = HashMap::new();
+        let mut has_warned = false;
+        let mut kinds = Rules::default();
 
-                            if let Some(tokens) = response.tokens
-                                && let Err(error) = tokens::use_token_server(&tokens, &message.app)
-                            {
-                                tracing::error!(%error, "failed to start the token client; cluster flow rules fall \
+        while let Some(guard) = upgrade_after_interval(guard) {
+            message.resources = guard.figures_since(&mut previous_totals);
+            // Recorded calls stay in the message until a report succeeds.
+            if message.recorded.is_empty() {
+                message.recorded = guard.take_recorded();
+            }
+
+            match send_report(node, &message) {
+                Ok(response) => {
+                    has_warned = false;
+                    message.revision = response.revision;
+                    message.recorded.clear();
+                    guard.record(&response.record);
+
+                    if let Some(tokens) = response.tokens
+                        && let Err(error) = tokens::use_token_server(&tokens, &message.app)
+                    {
+                        tracing::error!(%error, "failed to start the token client; cluster flow rules fall \
                                      back to local limits");
-                            }
-                            if let Some(rules) = response.rules {
-                                guard.apply_node_rules(&rules, &mut kinds);
-                            }
-                        }
-                        Err(error) if !has_warned => {
-                            has_warned = true;
-                            tracing::warn!(node, %error, "failed to fetch rules from the node; keeping the current rules");
-                        }
-                        Err(_) => {}
+                    }
+                    if let Some(rules) = response.rules {
+                        guard.apply_node_rules(&rules, &mut kinds);
                     }
                 }
-            })?;
-        Ok(())
+                // Warn only once per outage.
+                Err(error) if !has_warned => {
+                    has_warned = true;
+                    tracing::warn!(node, %error, "failed to fetch rules from the node; keeping the current rules");
+                }
+                Err(_) => {}
+            }
+        }
     }
 
     /// Applies the node's rules. `kinds` has an empty list for each kind that the node sent last
@@ -220,33 +226,29 @@ impl Guard {
         let mut active_resources = Vec::new();
         for report in self.report() {
             let before = previous_totals.get(&report.resource);
-            let since = |counter: fn(&Report) -> u64| counter(&report) - before.map_or(0, counter);
+            let increase =
+                |counter: fn(&Report) -> u64| counter(&report) - before.map_or(0, counter);
             let times = match before {
                 Some(before) => report.times.since(&before.times),
                 None => report.times.clone(),
             };
 
-            let resource_figures = ResourceFigures {
+            let figures = ResourceFigures {
                 resource: report.resource.to_string(),
-                pass: since(|report| report.figures.pass),
-                refused: since(|report| report.figures.refused),
-                errors: since(|report| report.figures.errors),
-                shadowed: since(|report| report.shadowed),
-                waiting: since(|report| report.waited),
+                pass: increase(|report| report.figures.pass),
+                refused: increase(|report| report.figures.refused),
+                errors: increase(|report| report.figures.errors),
+                shadowed: increase(|report| report.shadowed),
+                waiting: increase(|report| report.waited),
                 threads: report.threads,
                 p99_us: times.within_us(0.99),
                 breakers: report.breakers.clone(),
                 why: None,
             };
 
-            if resource_figures.pass
-                + resource_figures.refused
-                + resource_figures.waiting
-                + resource_figures.threads
-                > 0
-                || !resource_figures.breakers.is_empty()
-            {
-                active_resources.push(resource_figures);
+            let calls = figures.pass + figures.refused + figures.waiting + figures.threads;
+            if calls > 0 || !figures.breakers.is_empty() {
+                active_resources.push(figures);
             }
 
             let is_same = |before: &Report| {
@@ -257,16 +259,18 @@ impl Guard {
             }
         }
 
-        active_resources.sort_unstable_by_key(|resource_figures| {
-            std::cmp::Reverse(resource_figures.pass + resource_figures.refused)
-        });
+        // Report only the busiest resources.
+        active_resources
+            .sort_unstable_by_key(|figures| std::cmp::Reverse(figures.pass + figures.refused));
         active_resources.truncate(REPORTED_RESOURCES_MAX);
 
-        for resource_figures in active_resources.iter_mut().filter(|resource_figures| {
-            resource_figures.refused > 0 || !resource_figures.breakers.is_empty()
-        }) {
-            resource_figures.why = self
-                .resource(&resource_figures.resource)
+        // Add an explanation for each resource that may be blocking calls.
+        for figures in active_resources
+            .iter_mut()
+            .filter(|figures| figures.refused > 0 || !figures.breakers.is_empty())
+        {
+            figures.why = self
+                .resource(&figures.resource)
                 .explain(diwan_core_call::now_ns());
         }
         active_resources

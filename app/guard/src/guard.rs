@@ -396,6 +396,7 @@ impl Resource {
             retry_after: Duration::ZERO,
         };
 
+        // A shadow rule never blocks. It only counts the calls that it would have blocked.
         let mut result = Ok(());
         let mut is_shadowed = false;
         if !state.admits(call.caller) {
@@ -413,6 +414,7 @@ impl Resource {
                 result = checked.map_err(|limit| rejection_of(Kind::System(limit)));
                 is_shadowed |= system.shadow_would_block(call.count.into());
             }
+            // The system statistics also count a call that the authority rule blocked.
             if result.is_err() {
                 system.node.advance_to(now_ms);
                 system.node.record_blocked(call.count.into());

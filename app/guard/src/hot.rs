@@ -19,6 +19,11 @@ struct ValueState {
     left: i64,
 }
 
+/// Returns a rejection that suggests a retry after `wait_ms`.
+fn refuse_for_ms(wait_ms: i64) -> Verdict {
+    Verdict::Refuse(wait_ms.max(0) as u64 * NS_PER_MS)
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct HotLimit {
     pub(crate) rule: ParamRule,
@@ -89,11 +94,11 @@ impl HotLimit {
         Verdict::Pass
     }
 
+    /// Decides on a call that has `value` as its argument and consumes `count` tokens. `now` is in
+    /// milliseconds.
     fn check_value(&mut self, now: i64, count: i64, value: &Value<'_>) -> Verdict {
         let specific_limit = self.rule.items.iter().find(|(item, _)| item == value);
         let allowed = specific_limit.map_or(self.rule.count, |(_, allowed)| *allowed);
-        let duration = self.rule.duration_s * 1_000;
-        let refuse = |wait: i64| Verdict::Refuse(wait.max(0) as u64 * NS_PER_MS);
 
         match self.rule.limits {
             HotParamControl::Threads => {
@@ -101,69 +106,88 @@ impl HotLimit {
                 if in_flight < allowed {
                     Verdict::Pass
                 } else {
-                    refuse(0)
+                    refuse_for_ms(0)
                 }
             }
-            _ if allowed == 0 => refuse(duration),
-            HotParamControl::Rate => {
-                let max = allowed + self.rule.burst;
-                if count > max {
-                    return refuse(duration);
-                }
-
-                let full = || ValueState {
-                    at_ms: now,
-                    left: max - count,
-                };
-                let (state, was_present) = self.value_states.get_or_insert_with(value, full);
-                if !was_present {
-                    return Verdict::Pass;
-                }
-
-                let elapsed_ms = now - state.at_ms;
-                // A timestamp in the future means that the clock was set back.
-                if elapsed_ms > duration || elapsed_ms < -duration {
-                    let refill =
-                        i128::from(elapsed_ms.max(0)) * i128::from(allowed) / i128::from(duration);
-                    let left =
-                        (i128::from(state.left) + refill).min(i128::from(max)) as i64 - count;
-                    if left < 0 {
-                        return refuse(duration);
-                    }
-                    *state = ValueState { at_ms: now, left };
-                } else if state.left >= count {
-                    state.left -= count;
-                } else {
-                    return refuse(duration - elapsed_ms + 1);
-                }
-                Verdict::Pass
-            }
+            _ if allowed == 0 => refuse_for_ms(self.rule.duration_s * 1_000),
+            HotParamControl::Rate => self.check_rate(now, count, value, allowed),
             HotParamControl::Pacing { queue_ms } => {
-                let cost = round_like_java(
+                // The time that this call occupies, if `allowed` calls are spread over the
+                // duration.
+                let cost_ms = round_like_java(
                     1_000.0 * count as f64 * self.rule.duration_s as f64 / allowed as f64,
                 );
-                let queue = i64::from(queue_ms);
-
-                let first = || ValueState {
-                    at_ms: now,
-                    left: 0,
-                };
-                let (state, was_present) = self.value_states.get_or_insert_with(value, first);
-                if !was_present {
-                    return Verdict::Pass;
-                }
-
-                let wait = state.at_ms + cost - now;
-                if wait <= 0 || state.at_ms - now > queue {
-                    state.at_ms = now;
-                    Verdict::Pass
-                } else if wait < queue {
-                    state.at_ms += cost;
-                    Verdict::Wait(wait as u64 * NS_PER_MS)
-                } else {
-                    refuse(wait - queue + 1)
-                }
+                self.check_pacing(now, cost_ms, value, queue_ms.into())
             }
+        }
+    }
+
+    /// Takes `count` tokens from the bucket of `value`, which gains `allowed` tokens per duration.
+    fn check_rate(&mut self, now: i64, count: i64, value: &Value<'_>, allowed: i64) -> Verdict {
+        let duration_ms = self.rule.duration_s * 1_000;
+        let capacity = allowed + self.rule.burst;
+        if count > capacity {
+            return refuse_for_ms(duration_ms);
+        }
+
+        // A new value starts with a full bucket.
+        let full = || ValueState {
+            at_ms: now,
+            left: capacity - count,
+        };
+        let (state, was_present) = self.value_states.get_or_insert_with(value, full);
+        if !was_present {
+            return Verdict::Pass;
+        }
+
+        // The bucket is refilled only after a whole duration. A timestamp in the future means that
+        // the clock was set back.
+        let elapsed_ms = now - state.at_ms;
+        if elapsed_ms > duration_ms || elapsed_ms < -duration_ms {
+            let refill =
+                i128::from(elapsed_ms.max(0)) * i128::from(allowed) / i128::from(duration_ms);
+            let left = (i128::from(state.left) + refill).min(i128::from(capacity)) as i64 - count;
+            if left < 0 {
+                return refuse_for_ms(duration_ms);
+            }
+            *state = ValueState { at_ms: now, left };
+        } else if state.left >= count {
+            state.left -= count;
+        } else {
+            return refuse_for_ms(duration_ms - elapsed_ms + 1);
+        }
+        Verdict::Pass
+    }
+
+    /// Schedules a call `cost_ms` after the previous call with `value`, unless it would have to
+    /// wait for `queue_ms` or longer.
+    fn check_pacing(
+        &mut self,
+        now: i64,
+        cost_ms: i64,
+        value: &Value<'_>,
+        queue_ms: i64,
+    ) -> Verdict {
+        let first = || ValueState {
+            at_ms: now,
+            left: 0,
+        };
+        let (state, was_present) = self.value_states.get_or_insert_with(value, first);
+        if !was_present {
+            return Verdict::Pass;
+        }
+
+        let wait_ms = state.at_ms + cost_ms - now;
+        // No call is scheduled beyond the queue's length, unless the clock was set back.
+        let clock_was_set_back = state.at_ms - now > queue_ms;
+        if wait_ms <= 0 || clock_was_set_back {
+            state.at_ms = now;
+            Verdict::Pass
+        } else if wait_ms < queue_ms {
+            state.at_ms += cost_ms;
+            Verdict::Wait(wait_ms as u64 * NS_PER_MS)
+        } else {
+            refuse_for_ms(wait_ms - queue_ms + 1)
         }
     }
 

@@ -20,10 +20,12 @@ pub(crate) struct RuleIndex {
 }
 
 impl RuleIndex {
+    /// Groups the rules by resource name or pattern, without duplicates.
     pub(crate) fn new(rules: &Rules) -> Self {
         let mut index = Self::default();
         let mut patterns = HashMap::new();
 
+        // Only the first authority rule of a resource applies.
         for rule in rules.authority.iter().flatten() {
             let resource_rules = index.rules_entry(&mut patterns, &rule.resource, rule.is_pattern);
             resource_rules

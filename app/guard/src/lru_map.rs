@@ -73,6 +73,7 @@ impl<V> LruMap<V> {
             older: NO_SLOT,
         };
 
+        // When the map is full, evict the least recently used entry and reuse its slot.
         let index = if self.slots.len() < self.capacity {
             self.slots.push(slot);
             (self.slots.len() - 1) as u32
@@ -90,6 +91,7 @@ impl<V> LruMap<V> {
             index
         };
 
+        // The key is known to be absent, so the lookup does not need to compare keys.
         let rehash = |index: &u32| self.hasher.hash_one(&self.slots[*index as usize].key);
         if let Entry::Vacant(entry) = self.indexes.entry(hash, |_| false, rehash) {
             entry.insert(index);

@@ -144,6 +144,7 @@ pub(crate) fn compile_pattern(text: &str) -> Result<regex_lite::Regex, regex_lit
         .build()
 }
 
+/// Parses a flow rule in Sentinel's JSON format, in which the enums are numbers.
 fn parse_flow_rule(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
     let (resource, is_pattern) = parse_resource(rule)?;
     let count = rule.number_at_least("count", 0.0, 0.0)?;
@@ -158,6 +159,8 @@ fn parse_flow_rule(rule: &Fields<'_>) -> Result<FlowRule, RuleError> {
         (other, _) => return Err(rule.error("strategy", format!("expected 0 to 2, found {other}"))),
     };
 
+    // The grade selects what is limited: concurrency (0) or the call rate (1). The control behavior
+    // applies only to a rate.
     let limits = match (grade, behaviour) {
         (0, _) => FlowControl::Threads,
         (1, 0) => FlowControl::Rate,
@@ -249,6 +252,7 @@ fn parse_degrade_rule(rule: &Fields<'_>) -> Result<DegradeRule, RuleError> {
     })
 }
 
+/// Parses a hot parameter rule in Sentinel's JSON format, in which the enums are numbers.
 fn parse_param_rule(rule: &Fields<'_>) -> Result<ParamRule, RuleError> {
     let (resource, is_pattern) = parse_resource(rule)?;
     if rule.get("paramIdx").is_none() {
@@ -257,6 +261,7 @@ fn parse_param_rule(rule: &Fields<'_>) -> Result<ParamRule, RuleError> {
 
     let behaviour = rule.integer("controlBehavior", 0, 0)?;
     let queue_ms = rule.integer("maxQueueingTimeMs", 0, 0)?.unsigned_abs();
+    // The grade selects what is limited: concurrency (0) or the call rate (1).
     let limits = match (rule.integer("grade", 1, 0)?, behaviour) {
         (0, _) => HotParamControl::Threads,
         (1, 2) => HotParamControl::Pacing { queue_ms },
@@ -271,6 +276,7 @@ fn parse_param_rule(rule: &Fields<'_>) -> Result<ParamRule, RuleError> {
         ));
     }
 
+    // Limits for specific values. An item that cannot be parsed as its class is ignored.
     let mut items = Vec::new();
     for item in ParamItem::read_all(rule) {
         let item = item?;

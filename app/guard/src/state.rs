@@ -238,6 +238,7 @@ impl ResourceState {
 
     /// Replaces the rules. Unchanged rules keep their counters.
     pub(crate) fn replace_rules(&mut self, rules: ResourceRules) {
+        // Keep statistics per caller and per entrance only while a rule needs them.
         let nodes_if_needed = |is_needed: bool, existing: Option<Box<LruMap<CallStatistics>>>| {
             is_needed.then(|| existing.unwrap_or_else(|| Box::new(LruMap::new(SEPARATE_NODES_MAX))))
         };
@@ -266,6 +267,11 @@ impl ResourceState {
             .map(|rule| Breaker::new(rule).or_existing(&self.breakers))
             .collect();
 
+        self.plain_limit = self.compute_plain_limit();
+    }
+
+    /// Returns the limit for the fast path, or `None` if the resource needs the full check.
+    fn compute_plain_limit(&self) -> Option<u64> {
         let is_plain = |limit: &FlowLimit| {
             let rule = &limit.rule;
             let counts_all =
@@ -279,7 +285,7 @@ impl ResourceState {
         let is_plain =
             self.flows.iter().all(is_plain) && self.authority.is_none() && !counts_elsewhere;
         let limits = self.flows.iter().map(|limit| limit.rule.count as u64);
-        self.plain_limit = is_plain.then(|| limits.min().unwrap_or(u64::MAX));
+        is_plain.then(|| limits.min().unwrap_or(u64::MAX))
     }
 
     #[inline]
@@ -391,6 +397,11 @@ impl ResourceState {
         CheckResult::Pass
     }
 
+    /// Checks the flow rules in order, starting at `progress.rule`. After a result that asks the
+    /// caller to wait or to fetch statistics, the next call resumes from `progress`.
+    // /
+    /// `related` is the response to an earlier [`CheckResult::Ask`]: the statistics of the related
+    /// resource, or `Some(None)` if it has none.
     fn check_flows(
         &mut self,
         now_ns: u64,
@@ -403,6 +414,8 @@ impl ResourceState {
             let index = progress.rule;
             let limit = &self.flows[index as usize];
 
+            // A cluster rule is decided by the token server. Without a server, the local limit
+            // applies.
             let token_result = match &limit.tokens {
                 Some(tokens) if !limit.rule.is_shadow => tokens.take(call.count, now_ns),
                 _ => TokenResult::Nobody,
@@ -422,6 +435,8 @@ impl ResourceState {
                 TokenResult::Nobody => {}
             }
 
+            // Select the statistics that the rule compares with its limit. Without any, the call
+            // passes.
             let applies = self.flow_rule_applies_to(index as usize, call.caller);
             let limit = &mut self.flows[index as usize];
             let caller_node = |nodes| node_for(nodes, call.caller, now_ms);
@@ -441,6 +456,7 @@ impl ResourceState {
             };
 
             let verdict = node.map_or(Verdict::Pass, |node| limit.check(node, now_ns, call));
+            // The related statistics were fetched for this rule only.
             if matches!(limit.rule.counted, CountedCalls::Related(_)) {
                 related = None;
             }
@@ -457,6 +473,8 @@ impl ResourceState {
                 }
                 Verdict::Wait(_) if limit.rule.is_shadow => {}
                 Verdict::Wait(wait) => {
+                    // The call has reserved its turn under this rule, so it resumes at the next
+                    // rule.
                     *progress = CheckProgress {
                         stage: CheckStage::Flow,
                         rule: index + 1,
@@ -632,6 +650,7 @@ impl ResourceState {
         // The trial calls have no arguments and always pass these rules, which are expensive to
         // clone.
         self.params.clear();
+
         let named = self.flows.iter().filter_map(|limit| {
             match (&limit.rule.limited_caller, &limit.rule.counted) {
                 (LimitedCaller::Caller(caller), _) => Some((caller.as_str(), "")),
@@ -660,25 +679,38 @@ impl ResourceState {
                 ..Call::default()
             };
 
-            let mut copy = self.clone();
-            let mut progress = CheckProgress::default();
-            let mut check = copy.check(now_ns, &call, &mut progress, None);
-            while let CheckResult::Ask(index) = check {
-                let node = copy.related_resource(index).and_then(&related);
-                check = copy.check(now_ns, &call, &mut progress, Some(node));
-            }
-            match check {
-                CheckResult::Refuse(rejection) => Some(prefix + &copy.describe(&rejection)),
-                _ => None,
-            }
+            let rejection = self.describe_trial_call(now_ns, &call, &related)?;
+            Some(prefix + &rejection)
         });
 
+        // An allow list blocks callers that no trial call represents.
         let allow_list = self.authority.as_ref().filter(|rule| rule.is_allow_list);
         let allow_list = allow_list.filter(|rule| !rule.is_shadow);
         rejection_text.or(exhausted_param).or_else(|| {
             let callers = allow_list?.callers.join(", ");
             Some(format!("authority rule: only {callers} may call"))
         })
+    }
+
+    /// Checks `call` on a copy of the state, and describes the rule that blocks it, if any.
+    fn describe_trial_call(
+        &self,
+        now_ns: u64,
+        call: &Call<'_>,
+        related: impl Fn(&str) -> Option<CallStatistics>,
+    ) -> Option<String> {
+        let mut copy = self.clone();
+        let mut progress = CheckProgress::default();
+        let mut check = copy.check(now_ns, call, &mut progress, None);
+        while let CheckResult::Ask(index) = check {
+            let node = copy.related_resource(index).and_then(&related);
+            check = copy.check(now_ns, call, &mut progress, Some(node));
+        }
+
+        match check {
+            CheckResult::Refuse(rejection) => Some(copy.describe(&rejection)),
+            _ => None,
+        }
     }
 
     /// Describes a rejection in terms of the rule that caused it.

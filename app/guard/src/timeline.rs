@@ -104,9 +104,65 @@ struct SimulatedCall {
 }
 
 enum Event {
+    /// Runs the script step with this index.
     Step(usize),
+    /// Asks for a decision again for the call with this index, after it has waited.
     Ask(usize),
+    /// Ends the call with this index.
     End(usize),
+}
+
+/// Pending events, ordered by time and then by the order in which they were scheduled.
+#[derive(Default)]
+struct EventQueue {
+    events: BTreeMap<(u64, u64), Event>,
+    next_sequence: u64,
+}
+
+impl EventQueue {
+    fn schedule(&mut self, at_ns: u64, event: Event) {
+        self.events.insert((at_ns, self.next_sequence), event);
+        self.next_sequence += 1;
+    }
+
+    /// Removes the earliest event, and returns it with its time in nanoseconds.
+    fn pop(&mut self) -> Option<(u64, Event)> {
+        let ((at_ns, _), event) = self.events.pop_first()?;
+        Some((at_ns, event))
+    }
+}
+
+impl SimulatedCall {
+    /// Asks the guard for a decision on this call, which has the given `index`, and schedules the
+    /// call's next event. Returns the decision's text, or `None` if the call has to wait.
+    fn decide(
+        &mut self,
+        index: usize,
+        step: &Step,
+        now: u64,
+        events: &mut EventQueue,
+    ) -> Option<String> {
+        let call = step.to_call(&self.arguments);
+        match self.resource.ask(&call, &mut self.entry, now) {
+            Decision::Wait(wait) => {
+                events.schedule(
+                    now.saturating_add(wait.as_nanos() as u64),
+                    Event::Ask(index),
+                );
+                None
+            }
+            Decision::Refused(rejection) => Some(rejection.kind.to_string()),
+            Decision::Pass => {
+                if step.rt == 0 {
+                    self.resource.end(&call, &self.entry, now, step.error);
+                } else {
+                    let ends_at = now.saturating_add(step.rt.saturating_mul(NS_PER_MS));
+                    events.schedule(ends_at, Event::End(index));
+                }
+                Some(format_pass_decision(now - self.entry.began_ns()))
+            }
+        }
+    }
 }
 
 impl Timeline {
@@ -162,10 +218,65 @@ impl Timeline {
             return Err(TimelineError::TooLate(ends_ms));
         }
 
-        // Events are ordered by time, then by the order in which they were scheduled.
-        let mut events = BTreeMap::new();
-        let mut sequence = 0_u64;
-        let epoch = self.epoch_ms;
+        let mut events = self.schedule_steps();
+        let mut is_cut = false;
+        let mut calls: Vec<SimulatedCall> = Vec::new();
+        let mut decisions: Vec<String> = Vec::new();
+        while let Some((now, event)) = events.pop() {
+            if !is_cut && now / NS_PER_MS >= self.epoch_ms.saturating_add(cut_ms) {
+                is_cut = true;
+                guard = guard.fork();
+                for simulated in &mut calls {
+                    simulated.resource = guard.resource(simulated.resource.name());
+                }
+            }
+
+            let call_index = match event {
+                Event::Step(line) => {
+                    let step = &self.script[line];
+                    if let Some(rules) = &step.rules {
+                        apply_rules(&guard, rules)?;
+                    }
+                    if step.load.is_some() || step.cpu.is_some() {
+                        guard.update_host_usage(step.load, step.cpu);
+                    }
+                    // A step without a resource makes no call.
+                    let Some(resource) = &step.resource else {
+                        continue;
+                    };
+                    calls.push(SimulatedCall {
+                        step: line,
+                        arguments: step.args.iter().map(Value::from).collect(),
+                        resource: guard.resource(resource),
+                        entry: Entry::default(),
+                    });
+                    decisions.push(String::new());
+                    calls.len() - 1
+                }
+                Event::Ask(index) => index,
+                Event::End(index) => {
+                    let simulated = &calls[index];
+                    let step = &self.script[simulated.step];
+                    let call = step.to_call(&simulated.arguments);
+                    simulated
+                        .resource
+                        .end(&call, &simulated.entry, now, step.error);
+                    continue;
+                }
+            };
+
+            let simulated = &mut calls[call_index];
+            let step = &self.script[simulated.step];
+            if let Some(decision) = simulated.decide(call_index, step, now, &mut events) {
+                decisions[call_index] = decision;
+            }
+        }
+
+        Ok(run_length_encode(&decisions))
+    }
+
+    /// Returns a queue with one event for each repetition of each script step.
+    fn schedule_steps(&self) -> EventQueue {
         let mut steps: Vec<(u64, usize)> = Vec::new();
         for (line, step) in self.script.iter().enumerate() {
             let times = 0..step.times.unwrap_or(1);
@@ -178,87 +289,12 @@ impl Timeline {
         }
         steps.sort_unstable();
 
+        let mut events = EventQueue::default();
         for (at, line) in steps {
-            let at = epoch.saturating_add(at).saturating_mul(NS_PER_MS);
-            events.insert((at, sequence), Event::Step(line));
-            sequence += 1;
+            let at_ns = self.epoch_ms.saturating_add(at).saturating_mul(NS_PER_MS);
+            events.schedule(at_ns, Event::Step(line));
         }
-
-        let mut is_cut = false;
-        let mut callers: Vec<SimulatedCall> = Vec::new();
-        let mut decisions: Vec<String> = Vec::new();
-        while let Some(((now, _), event)) = events.pop_first() {
-            if !is_cut && now / NS_PER_MS >= epoch.saturating_add(cut_ms) {
-                is_cut = true;
-                guard = guard.fork();
-                for caller in &mut callers {
-                    caller.resource = guard.resource(caller.resource.name());
-                }
-            }
-
-            let caller_index = match event {
-                Event::Step(line) => {
-                    let step = &self.script[line];
-                    if let Some(rules) = &step.rules {
-                        apply_rules(&guard, rules)?;
-                    }
-                    if step.load.is_some() || step.cpu.is_some() {
-                        guard.update_host_usage(step.load, step.cpu);
-                    }
-                    let Some(resource) = &step.resource else {
-                        continue;
-                    };
-                    callers.push(SimulatedCall {
-                        step: line,
-                        arguments: step.args.iter().map(Value::from).collect(),
-                        resource: guard.resource(resource),
-                        entry: Entry::default(),
-                    });
-                    decisions.push(String::new());
-                    callers.len() - 1
-                }
-                Event::Ask(caller) => caller,
-                Event::End(caller) => {
-                    let caller = &callers[caller];
-                    let step = &self.script[caller.step];
-                    let call = step.to_call(&caller.arguments);
-                    caller.resource.end(&call, &caller.entry, now, step.error);
-                    continue;
-                }
-            };
-
-            let caller = &mut callers[caller_index];
-            let step = &self.script[caller.step];
-            let call = step.to_call(&caller.arguments);
-            let decision = caller.resource.ask(&call, &mut caller.entry, now);
-            let mut at = |at, event| {
-                events.insert((at, sequence), event);
-                sequence += 1;
-            };
-
-            decisions[caller_index] = match decision {
-                Decision::Wait(wait) => {
-                    at(
-                        now.saturating_add(wait.as_nanos() as u64),
-                        Event::Ask(caller_index),
-                    );
-                    continue;
-                }
-                Decision::Refused(rejection) => rejection.kind.to_string(),
-                Decision::Pass => {
-                    match step.rt {
-                        0 => caller.resource.end(&call, &caller.entry, now, step.error),
-                        rt => at(
-                            now.saturating_add(rt.saturating_mul(NS_PER_MS)),
-                            Event::End(caller_index),
-                        ),
-                    }
-                    format_pass_decision(now - caller.entry.began_ns())
-                }
-            };
-        }
-
-        Ok(run_length_encode(&decisions))
+        events
     }
 }
 

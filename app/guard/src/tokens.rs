@@ -174,54 +174,40 @@ fn set_served(is_served: bool) {
 fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
     let addr = server.to_socket_addrs()?.next();
     let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let mut stream = TcpStream::connect_timeout(&addr, RETRY_DELAY)?;
+    let stream = TcpStream::connect_timeout(&addr, RETRY_DELAY)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(RETRY_DELAY))?;
 
-    let mut id = 0;
-    let mut send_request = |write: &dyn Fn(&mut Vec<u8>, i32)| -> io::Result<Reply> {
-        id += 1;
-        let mut out = Vec::new();
-        write(&mut out, id);
-        stream.write_all(&out)?;
-        // Only one request is in flight at a time. Skip late responses to earlier requests.
-        loop {
-            let mut length = [0; 2];
-            stream.read_exact(&mut length)?;
-            let mut frame = vec![0; usize::from(u16::from_be_bytes(length))];
-            stream.read_exact(&mut frame)?;
-            let reply = read_reply(&frame).ok_or(io::ErrorKind::InvalidData)?;
-            if reply.id == id {
-                return Ok(reply);
-            }
-        }
-    };
-    send_request(&|out, id| write_ping(out, id, namespace))?;
+    let mut connection = TokenConnection { stream, last_id: 0 };
+    connection.ping(namespace)?;
 
     let client = global_client();
     loop {
         set_served(true);
+
+        // Wait until a rule needs tokens.
         let mut wanted = client.wanted.lock();
-        let waited = client
+        let wait_result = client
             .wake
             .wait_while_for(&mut wanted, |wanted| !*wanted, RETRY_DELAY);
         *wanted = false;
         drop(wanted);
 
-        if waited.timed_out() {
+        if wait_result.timed_out() {
             // Ping when idle. The server closes idle connections, and a dead server should be
             // detected before calls depend on it.
-            send_request(&|out, id| write_ping(out, id, namespace))?;
-            let is_same = client
+            connection.ping(namespace)?;
+            let is_still_configured = client
                 .server
                 .lock()
                 .as_ref()
                 .is_some_and(|(configured, _)| configured == server);
-            if !is_same {
+            if !is_still_configured {
                 return Ok(());
             }
         }
 
+        // Copy the list, so that the lock is not held during the requests.
         let rules: Vec<(i64, Arc<Tokens>)> = client
             .rules
             .lock()
@@ -232,9 +218,41 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
             let mut count = std::mem::take(&mut tokens.state.lock().wanted);
             while count > 0 {
                 let sent_ns = now_ns();
-                let reply = send_request(&|out, id| write_flow(out, id, flow_id, count))?;
+                let reply = connection.request(|out, id| write_flow(out, id, flow_id, count))?;
                 let needs_smaller_batch = tokens.apply_response(count, reply.status, sent_ns);
                 count = if needs_smaller_batch { count / 2 } else { 0 };
+            }
+        }
+    }
+}
+
+/// A blocking connection to the token server.
+struct TokenConnection {
+    stream: TcpStream,
+    last_id: i32,
+}
+
+impl TokenConnection {
+    fn ping(&mut self, namespace: &str) -> io::Result<Reply> {
+        self.request(|out, id| write_ping(out, id, namespace))
+    }
+
+    /// Sends the request that `write` encodes with the next ID, and waits for its reply.
+    fn request(&mut self, write: impl FnOnce(&mut Vec<u8>, i32)) -> io::Result<Reply> {
+        self.last_id += 1;
+        let mut out = Vec::new();
+        write(&mut out, self.last_id);
+        self.stream.write_all(&out)?;
+
+        // Only one request is in flight at a time. Skip late responses to earlier requests.
+        loop {
+            let mut length = [0; 2];
+            self.stream.read_exact(&mut length)?;
+            let mut frame = vec![0; usize::from(u16::from_be_bytes(length))];
+            self.stream.read_exact(&mut frame)?;
+            let reply = read_reply(&frame).ok_or(io::ErrorKind::InvalidData)?;
+            if reply.id == self.last_id {
+                return Ok(reply);
             }
         }
     }

@@ -138,6 +138,7 @@ fn invalid_rules_are_reported_and_extreme_rules_still_work() {
     let rules = r#"{"flow": [{"resource": "(a+)+b", "count": 1, "regex": true}]}"#;
     guard_with_rules(rules).resource(&"a".repeat(2_000));
 
+    // The last of 100,000 rules takes effect.
     let many_rules: Vec<String> = (0..100_000)
         .map(|number| format!(r#"{{"resource": "r{number}", "count": 1}}"#))
         .collect();

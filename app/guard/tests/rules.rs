@@ -65,6 +65,7 @@ fn shadow_rules_count_calls_without_blocking() {
 
 #[test]
 fn explain_names_the_blocking_rule_and_caller() {
+    // Makes one call that passes, and returns the explanation of what would block the next.
     let explain_after_call = |rules: &str, call: &Call<'_>| {
         let guard = guard_with_rules(rules);
         let resource = guard.resource("r");
@@ -78,6 +79,7 @@ fn explain_names_the_blocking_rule_and_caller() {
         ..Call::default()
     };
 
+    // An empty text means that no rule blocks.
     for (rules, call, expected) in [
         (
             r#"{"flow": [{"resource": "r", "count": 5}]}"#,

@@ -118,10 +118,12 @@ impl Builder {
             .await
             .map_err(listen_error)?;
         let address = listener.local_addr().map_err(listen_error)?;
+        // Without a token, any host that reaches the port could run jobs.
         if !address.ip().is_loopback() && self.token.is_empty() {
             return Err(StartError::NoToken(address));
         }
 
+        // The scheduler sends runs to this URL, so it cannot be a wildcard address.
         let url = match self.advertise {
             Some(url) => Origin::parse(&url).map(|_| url)?,
             None if address.ip().is_unspecified() => return Err(StartError::NoAddress(address)),
@@ -143,6 +145,7 @@ impl Builder {
             stop_delivery,
         };
 
+        // Three tasks serve the scheduler's requests, renew the registration and report results.
         let scheduler = &executor.scheduler;
         executor
             .server

@@ -48,6 +48,7 @@ pub(crate) fn expand_with_span(
     let visibility = &item.vis;
     let signature = &item.sig;
     let body = &item.block;
+    // Wrap the body in a future or a closure, so that the guard also sees an early `return` or `?`.
     let work = match item.sig.asyncness {
         Some(_) => quote! {
             async {

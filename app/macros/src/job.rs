@@ -4,6 +4,9 @@ use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
 use syn::{Error, FnArg, ItemFn, LitStr, Result, Visibility};
 
+/// Expands `#[diwan::job]`. The function is replaced by one of the same name, which takes all
+/// parameters except the `Run` and returns a `Handler`. Each run calls the original function with
+/// clones of those arguments.
 pub(crate) fn expand_job(arguments: TokenStream, mut item: ItemFn) -> Result<TokenStream> {
     let function = item.sig.ident.clone();
     let name = if arguments.is_empty() {
@@ -41,6 +44,8 @@ pub(crate) fn expand_job(arguments: TokenStream, mut item: ItemFn) -> Result<Tok
     } else {
         quote!(blocking)
     };
+    // The original function is nested in the new one, which takes over its visibility and
+    // documentation.
     let visibility = std::mem::replace(&mut item.vis, Visibility::Inherited);
     let documentation = Vec::from_iter(
         item.attrs

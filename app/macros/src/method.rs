@@ -30,32 +30,10 @@ impl Method {
     /// Parses a trait method and removes its `#[rpc]` attribute. An async method is rewritten to
     /// return a `Send` future.
     pub(crate) fn parse_and_rewrite(function: &mut TraitItemFn) -> Result<Self> {
+        Self::validate_signature(function)?;
+
         let signature = &mut function.sig;
-        if !signature.generics.params.is_empty() {
-            return Err(Error::new_spanned(
-                &signature.generics,
-                "a service method cannot be generic",
-            ));
-        }
-        if let Some(body) = &function.default {
-            return Err(Error::new_spanned(
-                body,
-                "a service method cannot have a default body",
-            ));
-        }
-
-        let mut inputs = signature.inputs.iter();
-        match inputs.next() {
-            Some(FnArg::Receiver(receiver))
-                if receiver.reference.is_some() && receiver.mutability.is_none() => {}
-            _ => {
-                return Err(Error::new_spanned(
-                    &signature.inputs,
-                    "the first parameter of a service method must be `&self`",
-                ));
-            }
-        }
-
+        let inputs = signature.inputs.iter().skip(1);
         let mut arguments = inputs.map(parse_argument).collect::<Result<Vec<_>>>()?;
         let output = match &signature.output {
             ReturnType::Default => parse_quote!(()),
@@ -78,6 +56,7 @@ impl Method {
             ));
         }
 
+        // For a stream, record the type of its items.
         for (_, ty) in &mut arguments {
             *ty = first_type_argument(ty, "Streaming").unwrap_or_else(|| ty.clone());
         }
@@ -100,16 +79,52 @@ impl Method {
             documentation: Vec::new(),
         };
 
+        method.take_attributes(function)?;
+        method.validate_attributes(&function.sig)?;
+        Ok(method)
+    }
+
+    /// Checks that the method takes `&self`, and has neither generics nor a body.
+    fn validate_signature(function: &TraitItemFn) -> Result<()> {
+        let signature = &function.sig;
+        if !signature.generics.params.is_empty() {
+            return Err(Error::new_spanned(
+                &signature.generics,
+                "a service method cannot be generic",
+            ));
+        }
+        if let Some(body) = &function.default {
+            return Err(Error::new_spanned(
+                body,
+                "a service method cannot have a default body",
+            ));
+        }
+
+        match signature.inputs.first() {
+            Some(FnArg::Receiver(receiver))
+                if receiver.reference.is_some() && receiver.mutability.is_none() =>
+            {
+                Ok(())
+            }
+            _ => Err(Error::new_spanned(
+                &signature.inputs,
+                "the first parameter of a service method must be `&self`",
+            )),
+        }
+    }
+
+    /// Applies and removes the `#[rpc]` attributes of `function`, and copies its documentation.
+    fn take_attributes(&mut self, function: &mut TraitItemFn) -> Result<()> {
         let mut other_attributes = Vec::new();
         for attribute in function.attrs.drain(..) {
             if attribute.path().is_ident("rpc") {
                 attribute.parse_nested_meta(|meta| {
                     if meta.path.is_ident("oneway") {
-                        method.oneway = true;
+                        self.oneway = true;
                     } else if meta.path.is_ident("name") {
-                        method.java_name = meta.value()?.parse::<LitStr>()?.value();
+                        self.java_name = meta.value()?.parse::<LitStr>()?.value();
                     } else if meta.path.is_ident("http") {
-                        method.route = Some(meta.value()?.parse()?);
+                        self.route = Some(meta.value()?.parse()?);
                     } else {
                         return Err(
                             meta.error("expected `oneway`, `name = \"...\"` or `http = \"...\"`")
@@ -120,32 +135,35 @@ impl Method {
                 continue;
             }
             if attribute.path().is_ident("doc") {
-                method.documentation.push(attribute.clone());
+                self.documentation.push(attribute.clone());
             }
             other_attributes.push(attribute);
         }
         function.attrs = other_attributes;
+        Ok(())
+    }
 
-        let is_unit = matches!(&method.value, Type::Tuple(tuple) if tuple.elems.is_empty());
-        if method.oneway && !(is_unit && method.exception.is_none()) {
+    /// Checks that the `#[rpc]` options fit the method's signature.
+    fn validate_attributes(&self, signature: &syn::Signature) -> Result<()> {
+        let is_unit = matches!(&self.value, Type::Tuple(tuple) if tuple.elems.is_empty());
+        if self.oneway && !(is_unit && self.exception.is_none()) {
             return Err(Error::new_spanned(
-                &function.sig.output,
+                &signature.output,
                 "a oneway method cannot have a return type",
             ));
         }
-        if method.is_stream() && (method.oneway || method.route.is_some()) {
+        if self.is_stream() && (self.oneway || self.route.is_some()) {
             return Err(Error::new_spanned(
-                &function.sig.ident,
+                &signature.ident,
                 "a streaming method cannot be oneway or have an HTTP route",
             ));
         }
-        if let Some(route) = &method.route {
-            let names: Vec<String> = method.parameter_names().collect();
+        if let Some(route) = &self.route {
+            let names: Vec<String> = self.parameter_names().collect();
             crate::route::validate_route(&route.value(), &names)
-                .map_err(|message| Error::new_spanned(route, message))?;
+                .map_err(|error| Error::new_spanned(route, error))?;
         }
-
-        Ok(method)
+        Ok(())
     }
 
     fn is_stream(&self) -> bool {
@@ -346,9 +364,9 @@ impl Method {
         let types = self.arguments.iter().map(|(_, ty)| ty);
         let documentation = &self.documentation;
 
-        let about = format!("Calls `{}`.", self.java_name);
-        let about = if documentation.is_empty() {
-            quote!(#[doc = #about])
+        let docs = format!("Calls `{}`.", self.java_name);
+        let docs = if documentation.is_empty() {
+            quote!(#[doc = #docs])
         } else {
             quote!(#(#documentation)*)
         };
@@ -356,7 +374,7 @@ impl Method {
         if self.is_stream() {
             let method = self.stream_client_method();
             return quote! {
-                #about
+                #docs
                 /// # Errors
                 ///
                 /// Returns the reason why the call failed. A response stream ends with it instead,
@@ -367,7 +385,7 @@ impl Method {
 
         if self.oneway {
             return quote! {
-                #about
+                #docs
                 /// # Errors
                 ///
                 /// Fails if no provider is available or the arguments cannot be encoded.
@@ -380,7 +398,7 @@ impl Method {
         }
 
         quote! {
-            #about
+            #docs
             /// # Errors
             ///
             /// Returns the exception that the method threw, or the reason why the call failed.

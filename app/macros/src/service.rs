@@ -15,6 +15,7 @@ struct Arguments {
 }
 
 impl Arguments {
+    /// Parses the arguments of `#[diwan::service]`. Only `interface` is required.
     fn parse(tokens: TokenStream) -> Result<Self> {
         let mut interface = None;
         let mut version = "1.0".to_owned();
@@ -69,12 +70,10 @@ pub(crate) fn has_codec(codecs: &[Ident], name: &str) -> bool {
     codecs.iter().any(|codec| codec == name)
 }
 
+/// Expands `#[diwan::service]` into the trait, a server type that wraps an implementation of it,
+/// and a typed client.
 pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Result<TokenStream> {
-    let Arguments {
-        interface,
-        version,
-        codecs,
-    } = Arguments::parse(arguments)?;
+    let arguments = Arguments::parse(arguments)?;
 
     if !item.generics.params.is_empty() {
         return Err(Error::new_spanned(
@@ -99,27 +98,39 @@ pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Res
     item.supertraits.push(parse_quote!(::core::marker::Sync));
     item.supertraits.push(parse_quote!('static));
 
+    let server = generate_server(&item, &arguments, &methods);
+    let client = generate_client(&item, &arguments, &methods);
+    Ok(quote! {
+        #item
+        #server
+        #client
+    })
+}
+
+/// Returns the name of the private type that holds the client's methods and the codec functions.
+fn method_table_name(item: &ItemTrait) -> Ident {
+    format_ident!("{}Methods", item.ident)
+}
+
+/// Generates the server type, which implements `Service` for any implementation of the trait.
+fn generate_server(item: &ItemTrait, arguments: &Arguments, methods: &[Method]) -> TokenStream {
+    let Arguments {
+        interface,
+        version,
+        codecs,
+    } = arguments;
     let visibility = &item.vis;
     let name = &item.ident;
     let server = format_ident!("{name}Server");
-    let client = format_ident!("{name}Client");
-    let table = format_ident!("{name}Methods");
+    let table = method_table_name(item);
 
     let descriptors = methods.iter().map(|method| method.descriptor(&table));
-    let workers = methods.iter().map(|method| method.worker(&table, &codecs));
-    let fields = methods.iter().map(Method::client_field);
-    let values = methods.iter().map(|method| method.client_value(&table));
-    let tables = methods.iter().map(|method| method.codec_function(&codecs));
-    let has_fastjson2 = has_codec(&codecs, "fastjson2");
-    let calls = methods.iter().map(Method::client_method);
-
+    let workers = methods.iter().map(|method| method.worker(&table, codecs));
+    let has_fastjson2 = has_codec(codecs, "fastjson2");
     let server_about =
         format!("Serves `{interface}:{version}` with an implementation of [`{name}`].");
-    let client_about = format!("Calls `{interface}:{version}`.");
 
-    Ok(quote! {
-        #item
-
+    quote! {
         #[doc = #server_about]
         #visibility struct #server<S>(::std::sync::Arc<S>);
 
@@ -152,7 +163,28 @@ pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Res
                 #has_fastjson2
             }
         }
+    }
+}
 
+/// Generates the typed client and the method table.
+fn generate_client(item: &ItemTrait, arguments: &Arguments, methods: &[Method]) -> TokenStream {
+    let Arguments {
+        interface,
+        version,
+        codecs,
+    } = arguments;
+    let visibility = &item.vis;
+    let name = &item.ident;
+    let client = format_ident!("{name}Client");
+    let table = method_table_name(item);
+
+    let fields = methods.iter().map(Method::client_field);
+    let values = methods.iter().map(|method| method.client_value(&table));
+    let tables = methods.iter().map(|method| method.codec_function(codecs));
+    let calls = methods.iter().map(Method::client_method);
+    let client_about = format!("Calls `{interface}:{version}`.");
+
+    quote! {
         #[doc = #client_about]
         #[derive(Clone)]
         #visibility struct #client {
@@ -190,5 +222,5 @@ pub(crate) fn expand_service(arguments: TokenStream, mut item: ItemTrait) -> Res
 
             #(#calls)*
         }
-    })
+    }
 }

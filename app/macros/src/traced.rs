@@ -5,8 +5,11 @@ use syn::{Error, ItemFn, LitStr, Result, ReturnType};
 use crate::guarded;
 use crate::transactional::is_result;
 
+/// Expands `#[diwan::traced]`, which records a span for each call. The span counts as failed if the
+/// function returns `Err`.
 pub(crate) fn expand_traced(arguments: TokenStream, mut item: ItemFn) -> Result<TokenStream> {
     let name = span_name(arguments, &item)?;
+    // If the function is also guarded, one expansion does both.
     if let Some(resource) = guarded::take_attribute(&mut item, "guarded") {
         return guarded::expand_with_span(resource, Some(name), item);
     }

@@ -71,6 +71,7 @@ fn parse_propagation(literal: &LitStr) -> Result<Ident> {
     }
 }
 
+/// Expands `#[diwan::transactional]`, which runs the function's body in a global transaction.
 pub(crate) fn expand_transactional(arguments: TokenStream, item: ItemFn) -> Result<TokenStream> {
     let arguments = Arguments::parse(arguments)?;
 
@@ -93,6 +94,7 @@ pub(crate) fn expand_transactional(arguments: TokenStream, item: ItemFn) -> Resu
         }
     };
 
+    // An option that is not given expands to nothing, and so keeps its default.
     let name = arguments.name.unwrap_or_else(|| item.sig.ident.to_string());
     let timeout = arguments
         .timeout_ms
@@ -164,6 +166,7 @@ mod tests {
             }
         );
 
+        // An empty message means that the expansion succeeds.
         let cases: [(TokenStream, ItemFn, &str); 8] = [
             (
                 quote!(

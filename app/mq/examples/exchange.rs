@@ -17,8 +17,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 async fn main() -> Result<(), Box<dyn Error>> {
     let servers: Vec<String> = std::env::args().skip(1).collect();
     let options = MqOptions::new(servers);
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
-    let topic = format!("exchange-{}", since.as_millis());
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
+    let topic = format!("exchange-{}", since_epoch.as_millis());
     let message = |text: &str| Message::new(&*topic, text.to_owned()).tag("paid");
 
     // The transaction check. A real application would look up the outcome in its database.
@@ -31,33 +31,36 @@ async fn main() -> Result<(), Box<dyn Error>> {
         producer.send(message(&format!("order {number}"))).await?;
     }
 
+    // Three transactional messages: one is committed, one is rolled back, and one is left undecided
+    // until the broker runs the check.
     producer.begin(message("committed")).await?.commit().await?;
     let half_message = producer.begin(message("rolled back")).await?;
     half_message.rollback().await?;
     drop(producer.begin(message("committed later")).await?);
 
-    let (arrived, mut arrivals) = mpsc::unbounded_channel();
+    let (arrival_sender, mut arrivals) = mpsc::unbounded_channel();
     let group = format!("{topic}-billing");
     let consumer = Consumer::start(&group, options, [(&*topic, "paid")], move |message| {
-        let arrived = arrived.clone();
+        let arrival_sender = arrival_sender.clone();
         async move {
-            arrived.send(String::from_utf8(message.body.to_vec())?)?;
+            arrival_sender.send(String::from_utf8(message.body.to_vec())?)?;
             Ok(())
         }
     });
     let consumer = consumer.await?;
 
-    let mut wanted: BTreeSet<String> = (0..10).map(|number| format!("order {number}")).collect();
-    wanted.extend(["committed".to_owned(), "committed later".to_owned()]);
-    while !wanted.is_empty() {
+    // Wait for every message except the one that was rolled back.
+    let mut missing: BTreeSet<String> = (0..10).map(|number| format!("order {number}")).collect();
+    missing.extend(["committed".to_owned(), "committed later".to_owned()]);
+    while !missing.is_empty() {
         let text = timeout(WAIT_TIMEOUT, arrivals.recv()).await;
-        let text = text.map_err(|_| format!("these messages did not arrive: {wanted:?}"))?;
+        let text = text.map_err(|_| format!("these messages did not arrive: {missing:?}"))?;
         let text = text.ok_or("the consumer has stopped")?;
         if text == "rolled back" {
             return Err("received a message whose transaction was rolled back".into());
         }
         println!("{text}");
-        wanted.remove(&text);
+        missing.remove(&text);
     }
 
     consumer.stop().await;

@@ -149,6 +149,8 @@ async fn write_frames(mut stream: OwnedWriteHalf, mut frames: mpsc::UnboundedRec
     }
 }
 
+/// Reads frames until the connection closes. Each response goes to the caller that waits for it,
+/// and each request of the server goes to `requests`.
 async fn read_frames(
     connection: Weak<Connection>,
     mut stream: OwnedReadHalf,

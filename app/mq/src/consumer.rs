@@ -172,7 +172,7 @@ async fn handle_broker_requests(
 
 /// Rebalances periodically and runs a reader for each queue that is assigned to this member.
 async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receiver<bool>) {
-    let mut readers: HashMap<Queue, (watch::Sender<bool>, JoinHandle<()>)> = HashMap::new();
+    let mut readers = Readers::new();
     while !*stopped.borrow() {
         let assigned = tokio::select! {
             assigned = shared.assigned_queues() => assigned,
@@ -181,27 +181,7 @@ async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receive
 
         let delay = match assigned {
             Ok((assigned, has_all_topics)) => {
-                let revoked: Vec<Queue> = readers
-                    .keys()
-                    .filter(|queue| !assigned.contains(queue))
-                    .cloned()
-                    .collect();
-                for queue in revoked {
-                    if let Some((stop, reader)) = readers.remove(&queue) {
-                        let _ = stop.send(true);
-                        // Wait for the reader to commit its offset, so that the next owner can
-                        // resume from it.
-                        let _ = reader.await;
-                    }
-                }
-
-                for queue in assigned {
-                    let shared = shared.clone();
-                    readers.entry(queue.clone()).or_insert_with(|| {
-                        let (stop, stopped) = watch::channel(false);
-                        (stop, tokio::spawn(consume_queue(shared, queue, stopped)))
-                    });
-                }
+                update_readers(&shared, &mut readers, assigned).await;
                 if has_all_topics {
                     REBALANCE_INTERVAL
                 } else {
@@ -221,6 +201,7 @@ async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receive
         }
     }
 
+    // Signal all readers before waiting for any, so that they stop concurrently.
     for (stop, _) in readers.values() {
         let _ = stop.send(true);
     }
@@ -229,6 +210,34 @@ async fn run_rebalancing(shared: Arc<ConsumerState>, mut stopped: watch::Receive
     }
 
     shared.client.unregister().await;
+}
+
+/// The stop signal and the task of each queue that this member consumes.
+type Readers = HashMap<Queue, (watch::Sender<bool>, JoinHandle<()>)>;
+
+/// Stops the readers of the queues that are no longer assigned, and starts those of new queues.
+async fn update_readers(shared: &Arc<ConsumerState>, readers: &mut Readers, assigned: Vec<Queue>) {
+    let revoked: Vec<Queue> = readers
+        .keys()
+        .filter(|queue| !assigned.contains(queue))
+        .cloned()
+        .collect();
+    for queue in revoked {
+        if let Some((stop, reader)) = readers.remove(&queue) {
+            let _ = stop.send(true);
+            // Wait for the reader to commit its offset, so that the next owner can
+            // resume from it.
+            let _ = reader.await;
+        }
+    }
+
+    for queue in assigned {
+        let shared = shared.clone();
+        readers.entry(queue.clone()).or_insert_with(|| {
+            let (stop, stopped) = watch::channel(false);
+            (stop, tokio::spawn(consume_queue(shared, queue, stopped)))
+        });
+    }
 }
 
 impl ConsumerState {
@@ -345,6 +354,8 @@ impl ConsumerState {
         let address = self.broker_address(&queue.topic, &queue.broker).await?;
         let mut command = self.queue_command(code::PULL_MESSAGE, queue);
         let tags = self.subscriptions.get(&queue.topic);
+        // The request also commits `offset`. The broker holds it until a message arrives or the
+        // long poll times out.
         for (name, value) in [
             ("queueOffset", offset.to_string()),
             ("maxMsgNums", PULL_BATCH_MAX.to_string()),
@@ -368,17 +379,23 @@ impl ConsumerState {
         let wait_max = LONG_POLL_TIMEOUT + self.client.options.request_timeout;
         let (response, body) = broker.request(command, b"", wait_max).await?;
 
-        let next = response.fields.get("nextBeginOffset");
-        let next = next.and_then(|next| next.parse().ok());
+        let next_offset = response.fields.get("nextBeginOffset");
+        let next_offset = next_offset.and_then(|text| text.parse().ok());
         match response.code {
             response::SUCCESS => {
                 let messages = ReceivedMessage::read_all(&body)?;
-                let last = messages.last().map(|last| last.offset.max(0) as u64 + 1);
-                Ok((messages, next.or(last).unwrap_or(offset), address))
+                let after_last = messages.last().map(|last| last.offset.max(0) as u64 + 1);
+                Ok((
+                    messages,
+                    next_offset.or(after_last).unwrap_or(offset),
+                    address,
+                ))
             }
             response::PULL_NOT_FOUND
             | response::PULL_RETRY_IMMEDIATELY
-            | response::PULL_OFFSET_MOVED => Ok((Vec::new(), next.unwrap_or(offset), address)),
+            | response::PULL_OFFSET_MOVED => {
+                Ok((Vec::new(), next_offset.unwrap_or(offset), address))
+            }
             code => Err(MqError::Refused {
                 code,
                 why: response.remark.unwrap_or_default(),
@@ -428,11 +445,12 @@ async fn consume_queue(
     let wanted_tags = shared.subscriptions.get(&queue.topic);
     let wanted_tags = wanted_tags.map(|tags| parse_tags(tags)).unwrap_or_default();
 
-    let mut next = None;
-    let mut committed = None;
+    // The first pull asks the broker where the group has to start.
+    let mut resume_offset = None;
+    let mut committed_offset = None;
     while !*stopped.borrow() {
         let pull = async {
-            let offset = match next {
+            let offset = match resume_offset {
                 Some(offset) => offset,
                 None => {
                     let address = shared.broker_address(&queue.topic, &queue.broker).await?;
@@ -457,13 +475,15 @@ async fn consume_queue(
             }
         };
 
-        committed = Some(offset);
-        next = Some(next_offset);
+        // The pull has committed its start offset.
+        committed_offset = Some(offset);
+        resume_offset = Some(next_offset);
 
+        // If this loop ends early, consumption resumes at the first message that was not handled.
         for message in messages {
             let message_offset = message.offset.max(0) as u64;
             if *stopped.borrow() {
-                next = Some(message_offset);
+                resume_offset = Some(message_offset);
                 break;
             }
             // Filter again, because brokers may compare only the tags' hashes.
@@ -474,14 +494,15 @@ async fn consume_queue(
             }
             if let Err(error) = shared.handle_message(&address, message).await {
                 tracing::debug!(%error, %queue, "failed to send a message back to the broker; it will be handled again");
-                next = Some(message_offset);
+                resume_offset = Some(message_offset);
                 let _ = timeout(RETRY_DELAY, stopped.changed()).await;
                 break;
             }
         }
     }
 
-    if let Some(offset) = next.filter(|next| committed != Some(*next))
+    // Commit the progress since the last pull.
+    if let Some(offset) = resume_offset.filter(|offset| committed_offset != Some(*offset))
         && let Err(error) = shared.commit(&queue, offset).await
     {
         tracing::debug!(%error, %queue, "failed to commit the consumer offset; the queue's next owner may receive duplicates");

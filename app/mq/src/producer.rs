@@ -26,6 +26,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// confirmed.
 const STORED_CODES: std::ops::RangeInclusive<i32> = 10..=12;
 
+/// The bit of a route's permissions that allows writing.
+const PERMISSION_WRITE: u32 = 2;
+
 /// Outcome of a local transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
@@ -211,9 +214,14 @@ impl Producer {
     ) -> Result<TargetQueue, MqError> {
         let route = self.client.route(&message.topic, true).await?;
         let writable = |only_healthy: bool| {
-            let queues = route.queues.iter().filter(move |(broker, _, write, perm)| {
-                perm & 2 != 0 && *write > 0 && !(only_healthy && failed_brokers.contains(broker))
-            });
+            let queues =
+                route
+                    .queues
+                    .iter()
+                    .filter(move |(broker, _, write_queues, permissions)| {
+                        let is_writable = permissions & PERMISSION_WRITE != 0 && *write_queues > 0;
+                        is_writable && !(only_healthy && failed_brokers.contains(broker))
+                    });
             queues.collect::<Vec<_>>()
         };
 
@@ -222,6 +230,7 @@ impl Producer {
                 .brokers
                 .iter()
                 .find(|candidate| candidate.name == broker);
+            // Broker ID 0 is the master.
             let address = candidate.and_then(|candidate| candidate.addresses.get(&0));
             address.map(|address| TargetQueue {
                 broker: broker.to_owned(),
@@ -231,13 +240,14 @@ impl Producer {
         };
         let no_topic = || MqError::NoTopic(message.topic.clone());
 
+        // A message group goes to the broker with the most queues, whether or not it has failed.
         if let Some(group) = message.properties.get(key::SHARDING_KEY) {
             let all_queues = writable(false);
             let largest = all_queues
                 .iter()
                 .max_by(|left, right| (left.2, &left.0).cmp(&(right.2, &right.0)));
-            let (broker, _, write, _) = largest.ok_or_else(no_topic)?;
-            let queue_index = crc32fast::hash(group.as_bytes()) % write;
+            let (broker, _, queue_count, _) = largest.ok_or_else(no_topic)?;
+            let queue_index = crc32fast::hash(group.as_bytes()) % queue_count;
             return target_for(broker, queue_index).ok_or_else(no_topic);
         }
 
@@ -246,9 +256,9 @@ impl Producer {
             queues = writable(false);
         }
 
-        let all_queues = queues
-            .iter()
-            .flat_map(|(broker, _, write, _)| (0..*write).map(move |queue| (broker, queue)));
+        let all_queues = queues.iter().flat_map(|(broker, _, queue_count, _)| {
+            (0..*queue_count).map(move |queue| (broker, queue))
+        });
         let all_queues: Vec<(&String, u32)> = all_queues.collect();
         let next = self.next.fetch_add(1, Relaxed);
         let (broker, queue) = all_queues
@@ -257,6 +267,8 @@ impl Producer {
         target_for(broker, *queue).ok_or_else(no_topic)
     }
 
+    /// Sends one message to `target`. Returns the receipt, the broker's address and the message's
+    /// offset in the commit log.
     async fn send_to(
         &self,
         target: &TargetQueue,
@@ -266,20 +278,21 @@ impl Producer {
     ) -> Result<(SendReceipt, String, i64), MqError> {
         let mut command = Command::request(code::SEND_MESSAGE_V2, 0);
         let now_ms = diwan_core_clock::unix_ms();
+        // Version 2 of this request shortens each field name to one letter.
         for (name, value) in [
-            ("a", self.group.to_string()),
-            ("b", message.topic.clone()),
-            ("c", AUTO_TOPIC.to_owned()),
-            ("d", AUTO_QUEUES.to_string()),
-            ("e", target.queue.to_string()),
-            ("f", flags.to_string()),
-            ("g", now_ms.to_string()),
-            ("h", "0".to_owned()),
-            ("i", message.properties.write()),
-            ("j", "0".to_owned()),
-            ("k", "false".to_owned()),
-            ("m", "false".to_owned()),
-            ("n", target.broker.clone()),
+            ("a", self.group.to_string()),     // producerGroup
+            ("b", message.topic.clone()),      // topic
+            ("c", AUTO_TOPIC.to_owned()),      // defaultTopic
+            ("d", AUTO_QUEUES.to_string()),    // defaultTopicQueueNums
+            ("e", target.queue.to_string()),   // queueId
+            ("f", flags.to_string()),          // sysFlag
+            ("g", now_ms.to_string()),         // bornTimestamp
+            ("h", "0".to_owned()),             // flag
+            ("i", message.properties.write()), // properties
+            ("j", "0".to_owned()),             // reconsumeTimes
+            ("k", "false".to_owned()),         // unitMode
+            ("m", "false".to_owned()),         // batch
+            ("n", target.broker.clone()),      // brokerName
         ] {
             command.fields.add(name, value);
         }

@@ -152,6 +152,7 @@ impl Connection {
                     .send(json_payload(&format!("{name}Response"), &acknowledgement))
                     .await
                     .map_err(unavailable_error)?;
+                // The server asks the client to reconnect.
                 if name == "ConnectReset" {
                     break;
                 }

@@ -167,6 +167,7 @@ impl ClientState {
         // The instances that this connection has registered.
         let mut registered = BTreeMap::new();
         loop {
+            // While there is no work, check periodically that the connection is alive.
             let Some(work) = self.next_work().await else {
                 match check().await {
                     Ok(_) => continue,
@@ -180,6 +181,7 @@ impl ClientState {
                 Work::Config(key) => self.refresh_config(connection, key).await,
             };
 
+            // A connection error ends this connection. After any other error, the work is retried.
             match result {
                 Ok(()) => {}
                 Err(
@@ -259,13 +261,15 @@ impl ClientState {
         .to_owned()
     }
 
+    /// Brings the server's registration of one service in line with the application's instances.
+    /// `registered` holds what this connection has registered so far.
     async fn register(
         &self,
         connection: &Connection,
         key: &Key,
         registered: &mut BTreeMap<Key, Vec<Instance>>,
     ) -> Result<(), NacosError> {
-        let wanted = self
+        let instances = self
             .lock()
             .instances
             .get(key)
@@ -280,13 +284,13 @@ impl ClientState {
         let previous = registered.get(key).map_or(&[][..], Vec::as_slice);
 
         // A connection has one registration for each service, which holds one instance or a batch.
-        let single = match (&wanted[..], previous) {
+        let single_operation = match (&instances[..], previous) {
             ([], []) => None,
             ([], [last, ..]) => Some(("deregisterInstance", last)),
             ([only], [] | [_]) => Some(("registerInstance", only)),
             _ => None,
         };
-        if let Some((operation, instance)) = single {
+        if let Some((operation, instance)) = single_operation {
             let request = InstanceRequest {
                 namespace,
                 service_name,
@@ -295,18 +299,19 @@ impl ClientState {
                 instance: instance.clone(),
             };
             connection.request("InstanceRequest", &request).await?;
-        } else if !wanted.is_empty() {
+        } else if !instances.is_empty() {
             let request = BatchInstance {
                 namespace,
                 service_name,
                 group_name,
                 r#type: "batchRegisterInstance".to_owned(),
-                instances: wanted.clone(),
+                instances: instances.clone(),
             };
             connection.request("BatchInstanceRequest", &request).await?;
         }
 
-        registered.insert(key.clone(), wanted);
+        // The registration is confirmed, unless the instances have changed again in the meantime.
+        registered.insert(key.clone(), instances);
         if !self
             .lock()
             .agenda

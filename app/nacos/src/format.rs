@@ -235,10 +235,12 @@ mod tests {
                 Ok(&expected),
                 "{name}"
             );
+            // 800 does not fit the field's type.
             assert!(
                 parse_config::<Settings>(name, &content.replace('8', "800")).is_err(),
                 "{name}"
             );
+            // Truncated content must not cause a panic.
             for end in 0..content.len() {
                 let _ = parse_config::<Settings>(name, &content[..end]);
             }

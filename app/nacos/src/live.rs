@@ -68,22 +68,24 @@ impl NacosClient {
     ) -> Result<Live<T>, NacosError> {
         let key = key.into();
         let mut contents = self.subscribe_config(key.clone());
-        let first = self.run_with_timeout(async move |_| {
-            let first = contents
+        // The outer `Option` is `None` until the server has responded. The inner one is `None` if
+        // the configuration does not exist.
+        let first_content = self.run_with_timeout(async move |_| {
+            let first_content = contents
                 .wait_for(Option::is_some)
                 .await
                 .ok()
                 .and_then(|content| content.clone());
-            Ok((first.flatten(), contents))
+            Ok((first_content.flatten(), contents))
         });
-        let (first, mut contents) = first.await?;
+        let (first_content, mut contents) = first_content.await?;
 
-        let (sender, values) = watch::channel(parse_content(&key, first)?);
+        let (sender, values) = watch::channel(parse_content(&key, first_content)?);
         let rejected = Arc::new(AtomicU64::new(0));
 
         // The task keeps the client running.
         let client = self.clone();
-        let counter = rejected.clone();
+        let rejected_updates = rejected.clone();
         self.spawn(move || async move {
             let _client = client;
             loop {
@@ -95,7 +97,7 @@ impl NacosClient {
                 match parse_content(&key, content) {
                     Ok(value) => drop(sender.send_replace(value)),
                     Err(error) => {
-                        counter.fetch_add(1, Relaxed);
+                        rejected_updates.fetch_add(1, Relaxed);
                         tracing::error!(%error, "ignored an update; the previous value stays in effect");
                     }
                 }

@@ -72,8 +72,10 @@ fn read_password(file: &Path) -> io::Result<String> {
 impl FromStr for NacosOptions {
     type Err = NacosError;
 
+    /// Parses `[nacos://]HOST[:PORT][,HOST[:PORT]...][?namespace=NAME]`.
     fn from_str(url: &str) -> Result<Self, NacosError> {
         let rest = url.strip_prefix("nacos://").unwrap_or(url);
+        // The other errors quote the URL, which must not reveal a password.
         if rest.contains('@') {
             return Err(NacosError::Setup(
                 "the address must not contain a login".into(),
@@ -88,7 +90,8 @@ impl FromStr for NacosOptions {
             _ => return Err(invalid("the only parameter is `namespace`")),
         };
 
-        let server = |server: &str| {
+        let parse_server = |server: &str| {
+            // A colon inside a bracketed IPv6 address does not start a port.
             let (host, port) = match server
                 .trim()
                 .rsplit_once(':')
@@ -102,7 +105,7 @@ impl FromStr for NacosOptions {
         let servers = hosts
             .trim_end_matches('/')
             .split(',')
-            .map(server)
+            .map(parse_server)
             .collect::<Option<_>>();
 
         Ok(Self {

@@ -195,12 +195,15 @@ impl SpanContext {
     /// `header` is called with lower-case names.
     pub fn from_http<'a>(header: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let header = |name: &str| header(name).filter(|value| !value.is_empty());
-        let whole = |name| Self::from_text(&url_decode(header(name)?));
-        if let Some(mut context) = whole(HEAD).or_else(|| whole(FULL_CONTEXT)) {
+
+        // SOFATracer's complete context, URL-encoded in one header.
+        let encoded_context = |name| Self::from_text(&url_decode(header(name)?));
+        if let Some(mut context) = encoded_context(HEAD).or_else(|| encoded_context(FULL_CONTEXT)) {
             context.identity.is_from_http_request = true;
             return Some(context);
         }
 
+        // SOFATracer's IDs in separate headers.
         let either = |primary, fallback| header(primary).or_else(|| header(fallback));
         if let Some(trace) = either("sofa-traceid", "tri-trace-traceid") {
             let business = either("tri-trace-biz-baggage", "sofapenattrs").unwrap_or_default();
@@ -219,6 +222,11 @@ impl SpanContext {
             }));
         }
 
+        Self::from_w3c_or_b3(header)
+    }
+
+    /// Extracts the context from W3C's `traceparent`, or from the single or multiple headers of B3.
+    fn from_w3c_or_b3<'a>(header: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let incoming_context = |trace: &str, span: &str, is_sampled| {
             Self::from_identity(SpanIdentity {
                 trace: trace.into(),
@@ -233,7 +241,7 @@ impl SpanContext {
         // A malformed header must not hide a valid one in another format.
         let w3c = |text: &str| {
             let mut parts = text.trim().split('-');
-            let _ = parts.next()?;
+            let _version = parts.next()?;
             let trace = parts.next()?;
             let span = parts.next()?;
             let flags = parts.next()?;
@@ -261,7 +269,8 @@ impl SpanContext {
 
         let is_sampled = !matches!(header("x-b3-sampled"), Some("0" | "false"));
         let mut context = incoming_context(trace, span, is_sampled);
-        if either("baggage-mark", "baggage-sys-mark") == Some("T") {
+        // SOFATracer marks a load test in its baggage.
+        if header("baggage-mark").or_else(|| header("baggage-sys-mark")) == Some("T") {
             context.identity.baggage = Baggage::shared("", LOAD_TEST, "");
         }
         Some(context)
@@ -562,23 +571,24 @@ mod tests {
             SpanContext::from_http(header)
         };
 
+        // The same IDs in W3C format, and in the single and multiple headers of B3.
         let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
         let span = "00f067aa0ba902b7";
-        let parent = format!("00-{trace}-{span}-01");
+        let traceparent = format!("00-{trace}-{span}-01");
         for headers in [
-            &[("traceparent", parent.as_str())][..],
-            &[("b3", &parent[3..])],
+            &[("traceparent", traceparent.as_str())][..],
+            &[("b3", &traceparent[3..])],
             &[("x-b3-traceid", trace), ("x-b3-spanid", span)],
         ] {
             let context = read(headers).unwrap();
             assert_eq!((context.trace(), context.span()), (trace, span));
-            let named = headers.iter().map(|(name, value)| {
+            let header_pairs = headers.iter().map(|(name, value)| {
                 let name = http::HeaderName::from_bytes(name.as_bytes()).unwrap();
                 (name, http::HeaderValue::from_str(value).unwrap())
             });
-            let single_pass = SpanContext::from_headers(&named.collect()).unwrap();
+            let single_pass = SpanContext::from_headers(&header_pairs.collect()).unwrap();
             assert_eq!(single_pass.to_text(), context.to_text());
-            assert_eq!(context.to_http()[2].1, parent);
+            assert_eq!(context.to_http()[2].1, traceparent);
             assert_eq!(context.child().parent_bytes(), Some(context.span_bytes()));
         }
 
@@ -589,6 +599,7 @@ mod tests {
             "0.1"
         );
 
+        // Triple's IDs survive a conversion to B3.
         let sofa = read(&[("tri-trace-traceid", "c0"), ("tri-trace-rpcid", "0.1")]).unwrap();
         let b3 = sofa
             .to_b3()

@@ -144,15 +144,18 @@ impl Digest {
         } else {
             "special.time.mark"
         };
+        // Prefer the exact start and end of the time mark to the logged duration.
         let marked = self.tag(mark).and_then(|mark| self.times_from_mark(mark));
         let (begin, end) = marked.or_else(|| self.times_from_duration())?;
 
         let result = self.tag("result.code").unwrap_or("00");
+        // The parent of span `0.1.2` is `0.1`.
         let parent = self
             .span
             .rsplit_once('.')
             .map(|(parent, _)| span_bytes(parent).to_vec());
 
+        // These tags become fields of the span. All others become attributes.
         let skipped = [mark, "span.kind", "local.app", "method"];
         let tags = self
             .tags
@@ -230,6 +233,7 @@ pub(crate) fn write_line(
         quotes += 4 * tags.len();
     }
 
+    // Any special byte beyond the four quotes of each tag needs escaping, so write the tags again.
     if count_special_bytes(&line[start..]) > quotes {
         line.truncate(start);
         for (key, value) in ids.iter().chain(texts).chain(numbers) {

@@ -182,6 +182,7 @@ impl Exporter {
                 Ok(())
             }
             (RequestKind::Spans, Err(error)) => {
+                // A batch that the node has rejected would be rejected again. Any other is retried.
                 match error.kind() {
                     io::ErrorKind::InvalidData => self.keeper.drop_rejected_batch(),
                     _ => self.keeper.not_sent(),
@@ -307,6 +308,8 @@ mod tests {
     }
 
     impl Collector {
+        /// Starts a mock OTLP collector that counts the spans it receives. It starts out stalled:
+        /// it accepts requests with spans, but neither reads them nor responds.
         fn start() -> Self {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let collector = Self {
@@ -320,7 +323,7 @@ mod tests {
             let stalls = collector.stalls.clone();
             let spans = collector.spans.clone();
             thread::spawn(move || {
-                let mut unread = Vec::new();
+                let mut stalled_streams = Vec::new();
                 for stream in listener.incoming() {
                     let mut stream = std::io::BufReader::new(stream.unwrap());
                     let mut head = String::new();
@@ -331,7 +334,7 @@ mod tests {
                     let has_spans = head.starts_with("POST /v1/traces ");
                     if has_spans && is_stalled.load(Relaxed) {
                         stalls.fetch_add(1, Relaxed);
-                        unread.push(stream);
+                        stalled_streams.push(stream);
                         continue;
                     }
 
@@ -348,8 +351,8 @@ mod tests {
                         continue;
                     }
 
-                    let read = diwan_wire_otlp::read_protobuf(body.into()).unwrap();
-                    let count = read.resource_spans[0].scope_spans[0].spans.len();
+                    let request = diwan_wire_otlp::read_protobuf(body.into()).unwrap();
+                    let count = request.resource_spans[0].scope_spans[0].spans.len();
                     spans.fetch_add(count as u64, Relaxed);
                 }
             });
@@ -374,6 +377,7 @@ mod tests {
         };
         tracer.connect(options).unwrap();
 
+        // End many spans while the collector is stalled. None of these calls may block.
         let service: Arc<str> = "x".into();
         let method: Arc<str> = "x#pay()".into();
         for number in 1..=SPANS {
@@ -403,6 +407,7 @@ mod tests {
         });
         assert_eq!(dropped.sent, 0, "{dropped:?}");
 
+        // After the collector recovers, each span has been counted as either sent or dropped.
         collector.is_stalled.store(false, Relaxed);
         let total = |counts: &Counts| counts.sent + counts.overflow + counts.unsent;
         let counts = wait_for_counts(&tracer, |counts| total(counts) == SPANS);

@@ -78,11 +78,13 @@ impl Follower {
     fn send_next_chunk(&mut self, path: &Path, followed: &mut Followed) -> io::Result<bool> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
+        // Progress is keyed by inode, so that it follows a file that is renamed.
         let Progress { offset, head } = self
             .progress
             .entry((metadata.dev(), metadata.ino()))
             .or_default();
 
+        // Start again if the file has been truncated or has different content.
         let mut first_bytes = vec![0; metadata.len().min(HEAD_BYTES) as usize];
         file.read_exact_at(&mut first_bytes, 0)?;
         if *offset > metadata.len() || !first_bytes.starts_with(head) {
@@ -92,6 +94,7 @@ impl Follower {
 
         let mut bytes = vec![0; (metadata.len() - *offset).min(CHUNK_BYTES) as usize];
         file.read_exact_at(&mut bytes, *offset)?;
+        // Process only complete lines. A line that fills the whole chunk is consumed anyway.
         let complete_bytes = match bytes.iter().rposition(|byte| *byte == b'\n') {
             Some(end) => end + 1,
             None if bytes.len() as u64 == CHUNK_BYTES => bytes.len(),
@@ -104,7 +107,7 @@ impl Follower {
             .file_name()
             .and_then(|name| name.to_str())
             .unwrap_or_default();
-        let digest = |line: &str| {
+        let parse_digest = |line: &str| {
             if line.starts_with('{') {
                 Digest::read(line).ok()
             } else {
@@ -112,8 +115,8 @@ impl Follower {
             }
         };
 
-        let read = lines().filter_map(|line| digest(line)?.to_span());
-        let resource_spans: Vec<_> = read.collect();
+        let spans = lines().filter_map(|line| parse_digest(line)?.to_span());
+        let resource_spans: Vec<_> = spans.collect();
         let sent = resource_spans.len() as u64;
         let line_count = lines().count() as u64;
 
@@ -127,6 +130,7 @@ impl Follower {
             )?;
         }
 
+        // Advance only after the node has accepted the spans.
         followed.sent += sent;
         followed.skipped += line_count - sent;
         *offset += complete_bytes as u64;

@@ -33,6 +33,7 @@ pub fn fuzz_logs(data: &[u8]) {
             assert_eq!(reparsed, Ok(statistic));
         }
 
+        // The line is the value of every header. Parsing and writing the context must not panic.
         let header = |_: &str| Some(line);
         for context in [
             SpanContext::from_text(line),

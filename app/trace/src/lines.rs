@@ -58,8 +58,11 @@ impl DigestFormatter {
         }
     }
 
+    /// Appends the SOFATracer digest line of an ended call to `out`.
     pub(crate) fn append_line(&mut self, out: &mut String, ended: &Ended, format: LogFormat) {
         let record = &ended.record;
+
+        // Format the date and time only once per second.
         let second = record.ended_ns / SECOND_NS;
         if self.second.0 != second {
             let time = Timestamp::from_nanosecond(record.ended_ns.into()).unwrap_or_default();
@@ -72,6 +75,7 @@ impl DigestFormatter {
         let details = measured.unwrap_or(&unmeasured);
         let is_server = ended.kind == Kind::Server;
         let ms = |ns: u64| ns / 1_000_000;
+        // A server logs the time spent in the method, and a client that of the whole call.
         let duration = match details.method.filter(|_| is_server) {
             Some(duration) => duration,
             None => record.took(),
@@ -85,13 +89,20 @@ impl DigestFormatter {
             .local
             .filter(|_| !is_server && ended.remote.is_some());
 
-        let in_second = ms(record.ended_ns) % 1_000;
-        let digits = [in_second / 100, in_second / 10 % 10, in_second % 10];
+        let millisecond = ms(record.ended_ns) % 1_000;
+        let ms_digits = [millisecond / 100, millisecond / 10 % 10, millisecond % 10];
         let whole_ms = |duration: Duration| duration.as_millis() as u64;
         let parts = format_groups(
             &mut self.buffer,
             [
-                &[&&*self.second.1, &digits[0], &digits[1], &digits[2]],
+                // The order is that in which `write_json_line` and `write_comma_line` name the
+                // parts.
+                &[
+                    &&*self.second.1,
+                    &ms_digits[0],
+                    &ms_digits[1],
+                    &ms_digits[2],
+                ],
                 &[&ms(record.began_ns), &"&", &ms(record.ended_ns)],
                 &[&measured.map(|details| Phases(details, is_server))],
                 &[&ended.remote.map(|addr| RemoteAddress(addr, is_server))],
@@ -173,6 +184,7 @@ fn non_empty_tags<'t>(tags: &'t [(&'t str, &'t str)]) -> Cow<'t, [(&'t str, &'t 
     known.into()
 }
 
+/// Writes a digest line in SOFATracer's JSON format, with the tags of a server or a client.
 fn write_json_line(
     out: &mut String,
     ended: &Ended,
@@ -187,8 +199,8 @@ fn write_json_line(
         port,
         request_bytes,
         response_bytes,
-        reading,
-        writing,
+        deserialization,
+        serialization,
         waiting,
         duration,
     ]: FormattedParts<'_>,
@@ -206,12 +218,12 @@ fn write_json_line(
 
     // If no provider was available, the remaining fields are omitted.
     let is_called = ended.result != ResultCode::NoProvider;
-    let invoked = match &*details.invoke_type {
+    let invoke_type = match &*details.invoke_type {
         _ if !is_called => "",
         "" => "sync",
         other => other,
     };
-    let invoked = ("invoke.type", invoked);
+    let invoke_type = ("invoke.type", invoke_type);
 
     let thread = ("current.thread.name", &*details.thread);
     let protocol = ("protocol", "bolt");
@@ -224,7 +236,7 @@ fn write_json_line(
     // On the client side, an exception thrown by the method is not logged as an error.
     let is_exception = ended.result == ResultCode::Exception && ended.kind == Kind::Client;
     let is_error = record.outcome != Outcome::Done && !is_exception;
-    let end = (is_error, context.baggage());
+    let error_and_baggage = (is_error, context.baggage());
 
     // Both lists are already in Java map order for the case in which no tag is missing.
     if ended.kind == Kind::Server {
@@ -234,7 +246,7 @@ fn write_json_line(
             ("remote.app", context.caller()),
             application,
             ("server.phase.time.cost", phases),
-            invoked,
+            invoke_type,
             thread,
             protocol,
             ("span.kind", "server"),
@@ -243,10 +255,10 @@ fn write_json_line(
             remote,
         ];
         let numbers = [
-            ("req.deserialize.time", reading),
+            ("req.deserialize.time", deserialization),
             response_bytes,
             ("biz.impl.time", duration),
-            ("resp.serialize.time", writing),
+            ("resp.serialize.time", serialization),
             request_bytes,
             ("server.pool.wait.time", waiting),
         ];
@@ -255,7 +267,7 @@ fn write_json_line(
             ids,
             &non_empty_tags(&texts),
             &non_empty_tags(&numbers),
-            end,
+            error_and_baggage,
         );
     }
 
@@ -264,7 +276,7 @@ fn write_json_line(
         ("local.client.ip", local),
         method,
         application,
-        invoked,
+        invoke_type,
         thread,
         protocol,
         ("special.time.mark", mark),
@@ -276,12 +288,12 @@ fn write_json_line(
     ];
     let numbers = [
         ("local.client.port", port),
-        ("resp.deserialize.time", reading),
+        ("resp.deserialize.time", deserialization),
         response_bytes,
         ("client.conn.time", waiting),
         request_bytes,
         ("client.elapse.time", duration),
-        ("req.serialize.time", writing),
+        ("req.serialize.time", serialization),
     ];
 
     let numbers = if is_called {
@@ -289,9 +301,17 @@ fn write_json_line(
     } else {
         Cow::default()
     };
-    write_line(out, ids, &non_empty_tags(&texts), &numbers, end);
+    write_line(
+        out,
+        ids,
+        &non_empty_tags(&texts),
+        &numbers,
+        error_and_baggage,
+    );
 }
 
+/// Writes a digest line in SOFATracer's comma-separated format. Each column is a value and its
+/// unit. Columns without an equivalent in Diwan stay empty.
 fn write_comma_line(
     out: &mut String,
     ended: &Ended,
@@ -307,7 +327,7 @@ fn write_comma_line(
         request_bytes,
         response_bytes,
         _,
-        writing,
+        serialization,
         waiting,
         duration,
     ]: FormattedParts<'_>,
@@ -340,7 +360,7 @@ fn write_comma_line(
             ("", ""),
             ("", ""),
             (duration, "ms"),
-            (writing, "ms"),
+            (serialization, "ms"),
             (thread, ""),
             (result, ""),
             // Elastic data center columns.
@@ -364,7 +384,7 @@ fn write_comma_line(
             (response_bytes, "B"),
             (duration, "ms"),
             (waiting, "ms"),
-            (writing, "ms"),
+            (serialization, "ms"),
             // The elapsed time that is compared with the call's timeout.
             (duration, "ms"),
             (thread, ""),

@@ -257,17 +257,7 @@ impl LogWriter {
         let today = now.strftime("%Y-%m-%d").to_string();
         if self.files.get(&path).is_none_or(|(_, day)| *day != today) {
             std::fs::create_dir_all(&directory)?;
-            let written = std::fs::metadata(&path).and_then(|metadata| metadata.modified());
-            let written = written.ok().and_then(|time| Timestamp::try_from(time).ok());
-            let day = written.map(|time| {
-                self.lines
-                    .zone
-                    .to_datetime(time)
-                    .strftime("%Y-%m-%d")
-                    .to_string()
-            });
-            // The last lines of a day may be written after midnight.
-            let day = day.map(|day| self.files.get(&path).map_or(day, |(_, day)| day.clone()));
+            let day = self.day_of_content(&path);
             if let Some(day) = day.filter(|day| *day != today) {
                 std::fs::rename(&path, dated_path(&path, &day))?;
                 self.remove_old(&path, now);
@@ -281,6 +271,24 @@ impl LogWriter {
             Some((file, _)) => file.write_all(text.as_bytes()),
             None => Ok(()),
         }
+    }
+
+    /// Returns the day to which the lines of the file at `path` belong, if it exists.
+    fn day_of_content(&self, path: &Path) -> Option<String> {
+        let modified = std::fs::metadata(path).and_then(|metadata| metadata.modified());
+        let modified = Timestamp::try_from(modified.ok()?).ok()?;
+
+        // The last lines of a day may be written after midnight, so prefer the day on which this
+        // process opened the file.
+        Some(match self.files.get(path) {
+            Some((_, opened_day)) => opened_day.clone(),
+            None => self
+                .lines
+                .zone
+                .to_datetime(modified)
+                .strftime("%Y-%m-%d")
+                .to_string(),
+        })
     }
 
     fn remove_old(&self, path: &Path, now: &DateTime) {

@@ -105,12 +105,13 @@ pub(crate) fn put_span(
 ) {
     let identity = &context.identity;
     let [trace, span] = id_bytes(identity);
-    let remote = match end.remote {
+    let remote_words = match end.remote {
         None => 0,
         Some(SocketAddr::V4(_)) => 1,
         Some(SocketAddr::V6(_)) => 3,
     };
 
+    // The layout of the first word is described at `IS_SAMPLED`.
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     let first = end.kind as u64
         | (end.record.outcome as u64) << 2
@@ -120,7 +121,7 @@ pub(crate) fn put_span(
         | flag(identity.is_request, IS_REQUEST)
         | flag(identity.has_caller, HAS_CALLER)
         | flag(has_parts, HAS_PARTS)
-        | remote << REMOTE_SHIFT
+        | remote_words << REMOTE_SHIFT
         | u64::from(name) << 16
         | (trace.len() as u64) << 32
         | (span.len() as u64) << 48;
@@ -133,9 +134,10 @@ pub(crate) fn put_span(
     words.put(began_ns);
     words.put(ended_ns);
 
+    // A trace ID that this process generated fits in one word.
     match identity.trace.local {
         None => words.put_text(trace),
-        Some(own) => words.put(own.0),
+        Some(local_id) => words.put(local_id.0),
     }
     words.put_text(span);
 
@@ -212,12 +214,14 @@ pub(crate) fn put_attribute(
         words.put(owner << 3 | OWNER);
     }
 
+    // A static string is replaced by its number, if it has one.
     let mut number_of = |text: &Cow<'static, str>| match text {
         Cow::Borrowed(text) => numbers.number_of(text),
         Cow::Owned(_) => None,
     };
     let name = number_of(key);
-    let (kind, small, extra_word) = match value {
+    // A value of up to 32 bits is stored in the first word, whose layout is described at `BOOL`.
+    let (kind, inline_value, extra_word) = match value {
         AttributeValue::Bool(value) => (BOOL, u32::from(*value), None),
         AttributeValue::Int(value) => match i32::try_from(*value) {
             Ok(value) => (SMALL, value.cast_unsigned(), None),
@@ -230,7 +234,7 @@ pub(crate) fn put_attribute(
         },
     };
 
-    let first = kind | u64::from(small) << 32;
+    let first = kind | u64::from(inline_value) << 32;
     match name {
         Some(name) => words.put(first | u64::from(name) << 4),
         None => {
@@ -278,18 +282,21 @@ impl<'w> PackedReader<'w> {
 
     /// Decodes the next span.
     pub(crate) fn read_span(&mut self) -> Option<PackedSpan> {
+        // This reverses `put_span`. The layout of the first word is described at `IS_SAMPLED`.
         let first = self.next()?;
         let has_flag = |flag| first & flag != 0;
 
         let number = self.next_word();
         let began_ns = self.next_word();
         let ended_ns = self.next_word();
+        // A length of 0 marks a trace ID that this process generated.
         let trace = match (first >> 32 & 0xffff) as usize {
             0 => LocalTraceId(self.next_word()).into(),
             bytes => self.read_text(bytes).as_str().into(),
         };
         let span = Id::from(&*self.read_text((first >> 48) as usize));
 
+        // An IPv4 address takes one word, and an IPv6 address three.
         let remote = match first >> REMOTE_SHIFT & 3 {
             0 => None,
             1 => {
@@ -378,13 +385,13 @@ mod tests {
 
     #[test]
     fn spans_are_read_as_they_were_written() {
+        // Cover local and received IDs, a non-ASCII ID, a very long span ID, and both address
+        // families.
         let foreign = "4bf92f3577b34da6a3ce929d0e0e4736";
         let local = SpanContext::root(1_797_746_098_197_000_000);
         let mut request = SpanContext::from_text("tcid=é&spid=0.1&sample=false&").unwrap();
-        (
-            request.identity.is_from_http_request,
-            request.identity.has_caller,
-        ) = (true, true);
+        request.identity.is_from_http_request = true;
+        request.identity.has_caller = true;
         let received = SpanContext::from_text(&format!("tcid={foreign}&spid=00f067aa0ba902b7&"));
         let deep = (0..300).fold(SpanContext::root(1), |parent, _| parent.child());
         let addrs = ["10.0.0.7:12200", "[fe80::1%3]:65535"].map(|addr| addr.parse().ok());
@@ -413,9 +420,9 @@ mod tests {
         let ends: Vec<_> = ends.collect();
 
         reader.read(&mut words);
-        let mut read = PackedReader::new(&words);
+        let mut packed = PackedReader::new(&words);
         for (context, end) in ends {
-            let span = read.read_span().unwrap();
+            let span = packed.read_span().unwrap();
             assert_eq!(
                 format!("{:?}", span.identity),
                 format!("{:?}", context.identity)
@@ -423,17 +430,19 @@ mod tests {
             let number = context.number;
             let header_fields = (span.number, u64::from(span.name), span.has_parts);
             assert_eq!(header_fields, (number, number, number % 2 == 0));
-            let read = (span.kind, span.record, span.result, span.remote);
-            assert_eq!(read, (end.kind, end.record, end.result, end.remote));
+            let end_fields = (span.kind, span.record, span.result, span.remote);
+            assert_eq!(end_fields, (end.kind, end.record, end.result, end.remote));
         }
+        assert!(packed.read_span().is_none());
 
-        assert!(read.read_span().is_none());
+        // A span whose IDs are too long cannot be packed.
         let long = format!("tcid={}&spid=0&", "a".repeat(TEXT_MAX));
         assert_eq!(span_words(&SpanContext::from_text(&long).unwrap()), None);
     }
 
     #[test]
     fn attributes_are_read_as_they_were_written() {
+        // Strings around the word size of 8 bytes, and integers around the 32-bit limit.
         let texts = [
             "",
             "a",
@@ -468,21 +477,22 @@ mod tests {
             ));
         }
 
+        // An attribute that is too long is not written.
         let long = ("a".into(), "b".repeat(TEXT_MAX).into());
         assert!(!put_attribute(&mut writer, &mut numbers, None, &long));
 
         reader.read(&mut words);
-        let mut read = PackedReader::new(&words);
+        let mut packed = PackedReader::new(&words);
         assert!(
-            matches!(read.read_attribute_entry(&mut names), Some(AttributeEntry::Owner(decoded)) if decoded == owner)
+            matches!(packed.read_attribute_entry(&mut names), Some(AttributeEntry::Owner(decoded)) if decoded == owner)
         );
         for attribute in &attributes {
-            let Some(AttributeEntry::Attribute(decoded)) = read.read_attribute_entry(&mut names)
+            let Some(AttributeEntry::Attribute(decoded)) = packed.read_attribute_entry(&mut names)
             else {
                 panic!("{attribute:?}");
             };
             assert_eq!(&decoded, attribute);
         }
-        assert!(read.read_attribute_entry(&mut names).is_none());
+        assert!(packed.read_attribute_entry(&mut names).is_none());
     }
 }

@@ -273,6 +273,7 @@ impl Collector {
             }
         }
 
+        // Attach the attributes of the spans that have ended. The others wait for a later round.
         for ended in &spans {
             if let Some((_, recorded)) = self.open_attributes.remove(&ended.context.number) {
                 recorded
@@ -381,15 +382,18 @@ pub(crate) mod tests {
 
     #[test]
     fn attributes_stay_with_their_span_even_when_the_ring_is_full() {
+        // Write more attributes than a ring can hold, without collecting in between.
         const BATCH: i64 = 100;
         let _guard = lock_global_tracer();
         let tracer = Tracer::global();
         let batches = 2 * ring_buffer::WORDS_MAX as i64 / BATCH;
 
         for batch in 0..batches {
-            let new = |_| SpanContext::root(1).shared();
-            let contexts: Vec<_> = (0..BATCH).map(new).collect();
+            let new_context = |_| SpanContext::root(1).shared();
+            let contexts: Vec<_> = (0..BATCH).map(new_context).collect();
 
+            // Each span gets one attribute from another thread and one from this thread. Both hold
+            // the span's number, which is also its start time.
             let set_on_all = |key: &'static str| {
                 for (index, context) in contexts.iter().enumerate() {
                     context.set(key, batch * BATCH + index as i64);
@@ -424,7 +428,7 @@ pub(crate) mod tests {
 
         for (index, span) in spans.iter().enumerate() {
             let mut attributes = span.context.attributes().clone();
-            attributes.sort_by(|(span, _), (other, _)| span.cmp(other));
+            attributes.sort_by(|(key, _), (other_key, _)| key.cmp(other_key));
             let attributes: Vec<_> = attributes
                 .iter()
                 .map(|(key, value)| (&**key, value))

@@ -31,6 +31,7 @@ pub(crate) fn export_request<'e>(
     }
 }
 
+/// Converts an ended span to its OTLP form.
 fn to_otlp_span(ended: &Ended) -> Span {
     let context = &ended.context;
     let method = ended.method_name();
@@ -54,6 +55,7 @@ fn to_otlp_span(ended: &Ended) -> Span {
             .map(|addr| KeyValue::text("network.peer.address", addr.to_string())),
     );
 
+    // Add the application's attributes. One of them may hold the message of a failed span.
     let span_attributes = context.attributes();
     attributes.extend(span_attributes.iter().map(to_key_value));
     let error_message = span_attributes.iter().find_map(|(key, value)| match value {

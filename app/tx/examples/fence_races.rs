@@ -119,6 +119,8 @@ fn expect_equal<T: PartialEq + std::fmt::Debug>(
     }
 }
 
+/// Checks TCC operations that arrive too early or twice. Only a valid try or its rollback changes
+/// the amounts.
 async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     let early = branch_key(1);
     for expected in [Entered::Nothing; 2] {
@@ -293,6 +295,8 @@ async fn commit_against_rollback(database: &MySqlPool) -> Result<(), Box<dyn Err
     Ok(())
 }
 
+/// Checks that a saga step and its compensation each run once, and that a step cannot run after its
+/// compensation, even if that arrived first.
 async fn sagas(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     let [done, early] = [
         FenceKey::step("saga-7", "Debit")?,

@@ -271,6 +271,7 @@ impl Driver {
         }
     }
 
+    /// Logs an event of the connection state, and increments its counter.
     fn log_and_count(&self, event: &Event) {
         let role = self.role;
         let count = match event {

@@ -251,31 +251,13 @@ async fn execute_phase_two(
         id: end.branch_id,
         resource: end.resource_id.clone(),
     };
-    let data = end.application_data.clone();
-    let task_resource = resource.clone();
     // Create the future inside the task, so that a panic during its creation is also caught.
-    let work = async move {
-        let Some(span_context) = Tracer::global()
-            .is_on()
-            .then(|| application_data::reserved_span_context(&data))
-            .flatten()
-        else {
-            return (task_resource.end)(commit, branch, &data).await;
-        };
-
-        let name = format!(
-            "{} {}",
-            if commit { "commit" } else { "rollback" },
-            branch.resource
-        );
-        traced_at(
-            span_context,
-            name,
-            (task_resource.end)(commit, branch, &data),
-            Result::is_err,
-        )
-        .await
-    };
+    let work = run_phase_two(
+        resource.clone(),
+        commit,
+        branch,
+        end.application_data.clone(),
+    );
 
     let task = match &resource.runtime {
         Some(runtime) => runtime.spawn(work),
@@ -306,6 +288,36 @@ async fn execute_phase_two(
         branch_id: end.branch_id,
         status,
     }
+}
+
+/// Calls the resource's commit or rollback. If tracing is on and the branch's application data has
+/// a span context, the call is recorded as that span.
+async fn run_phase_two(
+    resource: Arc<Resource>,
+    commit: bool,
+    branch: Branch,
+    data: String,
+) -> Result<(), String> {
+    let Some(span_context) = Tracer::global()
+        .is_on()
+        .then(|| application_data::reserved_span_context(&data))
+        .flatten()
+    else {
+        return (resource.end)(commit, branch, &data).await;
+    };
+
+    let name = format!(
+        "{} {}",
+        if commit { "commit" } else { "rollback" },
+        branch.resource
+    );
+    traced_at(
+        span_context,
+        name,
+        (resource.end)(commit, branch, &data),
+        Result::is_err,
+    )
+    .await
 }
 
 #[cfg(test)]
@@ -356,6 +368,7 @@ mod tests {
 
     #[tokio::test]
     async fn phase_two_responses_match_seata() {
+        // A resource name can be registered only once.
         let resources = Resources::default();
         resources
             .add("told", phase_two_of(Arc::new(ScriptedAction)))
@@ -363,11 +376,13 @@ mod tests {
         let duplicate = resources.add("told", phase_two_of(Arc::new(ScriptedAction)));
         assert!(matches!(duplicate, Err(TxSetupError::Duplicate(name)) if name == "told"));
 
+        // The application data tells the action how to behave.
         let branches = resources.branch_executor();
         let succeeds =
             application_data::encode_application_data(&Script { how: "well".into() }, 7, None)
                 .unwrap();
 
+        // Tracing has to be on for the traced case. The collector does not need to respond.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let options =
             diwan_app_trace::Options::new(silent.local_addr().unwrap().to_string(), "bank");
@@ -386,6 +401,8 @@ mod tests {
         let fails = succeeds.replace("well", "badly");
         let missing = r#"{"actionContext":{"action-start-time":7}}"#;
 
+        // A panic, an error and invalid data are retryable. Only an unknown resource also fails the
+        // response itself.
         for (resource, data, is_done, is_rejected) in [
             ("told", &*succeeds, true, false),
             ("told", &traced, true, false),

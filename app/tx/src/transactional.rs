@@ -129,6 +129,8 @@ impl Transactional {
         }
     }
 
+    /// Begins a global transaction and runs `work` in it. Commits if the work succeeds within the
+    /// timeout, and rolls back if it fails, panics or takes too long.
     async fn run_in_new_transaction<T, E, F>(&self, client: &TxClient, work: F) -> Result<T, E>
     where
         F: Future<Output = Result<T, E>>,
@@ -142,7 +144,8 @@ impl Transactional {
             diwan_app_trace::set("seata.xid", xid.clone());
         }
 
-        let mut unfinished = RollbackOnDrop {
+        // The guard rolls back if this future is dropped. Clearing its `xid` disarms it.
+        let mut rollback_guard = RollbackOnDrop {
             client,
             xid: Some(xid.clone()),
         };
@@ -150,24 +153,26 @@ impl Transactional {
         let work = in_branch(xid.as_str().into(), BranchType::At, work);
         match catch_panic(work).await {
             Ok(Ok(value)) if started_at.elapsed() <= self.timeout => {
-                unfinished.xid = None;
+                // Disarm it first, because a rollback must not follow a commit that may have been
+                // sent.
+                rollback_guard.xid = None;
                 commit_result(&xid, client.commit(&xid).await)?;
                 Ok(value)
             }
             Ok(Ok(_)) => {
                 let status = roll_back(client, &xid).await;
-                unfinished.xid = None;
+                rollback_guard.xid = None;
                 let status = status.unwrap_or(GlobalStatus::TimeoutRollbacking);
                 Err(TransactionError::TimedOut { xid, status }.into())
             }
             Ok(Err(error)) => {
                 roll_back(client, &xid).await;
-                unfinished.xid = None;
+                rollback_guard.xid = None;
                 Err(error)
             }
             Err(panic) => {
                 roll_back(client, &xid).await;
-                unfinished.xid = None;
+                rollback_guard.xid = None;
                 resume_unwind(panic)
             }
         }

@@ -128,6 +128,8 @@ mod tests {
             ("", "PAY", Config, "db.yaml"),
         ];
 
+        // The expected text has one character for each catalog item: `y` if the permission covers
+        // it.
         for (resource, expected) in [
             ("*", "yyyyyy"),
             ("*:*", "yyyyyy"),
@@ -143,7 +145,7 @@ mod tests {
             (":*:*", "-----y"),
             ("public:PAY:*", "-----y"),
         ] {
-            let allowed = |action: &str, writes| {
+            let coverage = |action: &str, writes| {
                 String::from_iter(catalog.map(|(namespace, group, kind, name)| {
                     let items = Items {
                         namespace,
@@ -157,9 +159,10 @@ mod tests {
             };
 
             assert_eq!(permission(resource, "r").validate(), Ok(()), "{resource}");
-            assert_eq!(allowed("r", false), expected, "{resource}");
-            assert_eq!(allowed("rw", true), expected, "{resource}");
-            assert_eq!(allowed("r", true), "------", "{resource}");
+            assert_eq!(coverage("r", false), expected, "{resource}");
+            assert_eq!(coverage("rw", true), expected, "{resource}");
+            // A read permission never allows a write.
+            assert_eq!(coverage("r", true), "------", "{resource}");
         }
     }
 

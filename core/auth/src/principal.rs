@@ -373,6 +373,7 @@ mod tests {
                 );
 
             assert_eq!(String::from_iter(access), expected, "{user}");
+            // Only a role without a namespace limit counts as a global role.
             let is_global = !role.is_null() && namespaces == json!([]);
             assert_eq!(principal.require(Role::Viewer).is_ok(), is_global, "{user}");
         }

@@ -224,6 +224,9 @@ mod tests {
         };
         genuine.apply(logout, 0).unwrap();
 
+        // The rejected tokens are, in order: expired, revoked, revoked and padded, signed with
+        // another secret (twice), issued for an earlier password, issued for an unknown user, and
+        // too long.
         let guessed = users_with_secret("guessed");
         for (token, now, expected) in [
             (valid.clone(), TOKEN_SECONDS - 1, None),
@@ -272,10 +275,12 @@ mod tests {
         let ordinary = issue_token(&users, "ann", "hash", 0);
         let mut holder = verify_for_scope(&users, &ordinary, Some("jobs"), 0).unwrap();
 
+        // Within its scope, the token is still valid after a year.
         let scoped = issue_scoped(&users, &holder, "jobs");
         let claims = verify_for_scope(&users, &scoped, Some("jobs"), YEAR).unwrap();
         assert_eq!(claims.name, "ann");
 
+        // A token that was issued for an earlier password is invalid.
         holder.user.password = "old hash".into();
         let outdated = issue_scoped(&users, &holder, "jobs");
         assert_eq!(
@@ -283,6 +288,8 @@ mod tests {
             Err(AuthError::InvalidToken)
         );
 
+        // Outside its scope, the token expires as usual. So does an ordinary token inside the
+        // scope.
         for scope in [None, Some("other")] {
             assert!(verify_for_scope(&users, &scoped, scope, TOKEN_SECONDS - 1).is_ok());
             assert_eq!(

@@ -304,6 +304,7 @@ impl Users {
                 namespaces,
                 secret,
             } => {
+                // A new user needs a password.
                 if password.is_none() && !self.users.contains_key(&name) {
                     return Err(UnknownUser(name));
                 }
@@ -319,6 +320,7 @@ impl Users {
                     user.namespaces = namespaces;
                 }
 
+                // Only viewers can be limited to namespaces.
                 if user.role() != Some(Role::Viewer) {
                     user.namespaces.clear();
                 }
@@ -375,6 +377,7 @@ impl Users {
                 let role = self.named_roles.entry(role).or_default();
                 role.members.insert(name);
             }
+            // Without a user name, the whole role is removed.
             UserChange::Unassign { role, name: None } => _ = self.named_roles.remove(&role),
             UserChange::Unassign {
                 role: target_role,

@@ -49,6 +49,7 @@ struct OpenContainer {
 }
 
 impl<'input> SpannedEventReceiver<'input> for TreeBuilder {
+    /// Adds one parser event to the tree. Events after the first error are ignored.
     fn on_event(&mut self, event: Event<'input>, span: Span) {
         if self.error.is_some() {
             return;
@@ -66,6 +67,7 @@ impl<'input> SpannedEventReceiver<'input> for TreeBuilder {
                 self.open_container(new_container(Value::List(Vec::new()), anchor))
             }
             Event::MappingStart(anchor, tag) => {
+                // A custom tag becomes the first entry of the map.
                 let tag = tag
                     .filter(|tag| !tag.is_yaml_core_schema())
                     .map(|tag| Entry {
@@ -90,6 +92,8 @@ impl<'input> SpannedEventReceiver<'input> for TreeBuilder {
                 };
                 self.add_node(Node { line, value }, anchor);
             }
+            // An alias is expanded to a copy. The limit stops exponential growth through nested
+            // aliases.
             Event::Alias(anchor) => match self.anchors.get(&anchor) {
                 Some(node) => {
                     self.values += expanded_size(node);

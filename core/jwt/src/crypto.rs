@@ -21,6 +21,8 @@ impl JwtVerifier for Verifier {
 }
 
 impl signature::Verifier<Vec<u8>> for Verifier {
+    /// Verifies the signature of `message`. Fails if the key does not belong to the algorithm's
+    /// family.
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
         let Self(algorithm, key) = self;
         let verify_rsa = |parameters| match key.kind() {

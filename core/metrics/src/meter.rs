@@ -161,6 +161,7 @@ impl Meter {
 
         let new = new();
         let mut families = self.0.families.write();
+        // Beyond the limit on names, a new metric still works, but is not exported.
         if families.len() >= FAMILIES_MAX && !families.contains_key(&name) {
             self.0.overflowed.add(1);
             return new;
@@ -187,6 +188,7 @@ impl Meter {
             return new;
         }
 
+        // Beyond the limit on series, all new label values share one overflow series.
         let has_capacity = family.series.len() < self.0.series_max;
         let key = if has_capacity || family.series.contains_key(&key) {
             key
@@ -242,6 +244,7 @@ mod tests {
     #[test]
     fn all_metric_types_are_rendered_in_both_formats() {
         let meter = Meter::default();
+        // The same name and labels refer to the same counter. The quote has to be escaped.
         meter
             .counter("shop.orders", "Orders", &[("region", "no\"rth")])
             .add(2);
@@ -274,6 +277,8 @@ mod tests {
             assert!(text.lines().any(|actual| actual == line), "{line}: {text}");
         }
 
+        // OpenMetrics names a counter's family without `_total`, and adds exemplars and an end
+        // marker.
         let open_metrics = meter.text(Format::OpenMetrics, &[]);
         assert!(
             open_metrics.contains("# TYPE shop_orders counter\n"),

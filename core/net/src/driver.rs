@@ -128,6 +128,8 @@ impl Driver {
         self.session.take_over(socket)
     }
 
+    /// Runs one turn of the connection: polls the session, writes its output and reads new input,
+    /// up to `READS_PER_TURN` times. Returns `Ready` when the connection has ended.
     fn poll_turn(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<CloseReason> {
         if self.lingering.is_some() {
             return self.poll_linger(cx, now);
@@ -140,13 +142,7 @@ impl Driver {
             };
 
             if self.connection.close_requested() {
-                // Requests that have already arrived still get a response.
-                for _ in 0..READS_PER_TURN {
-                    let is_waiting = self.memory.as_ref().is_some_and(FrameMemory::is_waiting);
-                    if is_waiting || !matches!(self.poll_read_frames(cx), Poll::Ready(Ok(1..))) {
-                        break;
-                    }
-                }
+                self.read_remaining_requests(cx);
                 self.session.finish();
             }
 
@@ -159,6 +155,8 @@ impl Driver {
                 return self.poll_linger(cx, now);
             }
 
+            // An idle connection can move to another process. Requests in flight allow that only if
+            // the session can forward their responses.
             if flushed && self.can_be_released() && !self.session.is_at_work() {
                 if self.connection.in_flight() > 0 {
                     self.late_responses = self.session.leave_answers();
@@ -168,6 +166,7 @@ impl Driver {
                 }
             }
 
+            // Do not read while the current frame is waiting for memory.
             if let Some(memory) = &mut self.memory {
                 match memory.update(&mut self.inbox, now) {
                     Ok(None) => {}
@@ -193,23 +192,37 @@ impl Driver {
                     return Poll::Ready(reason);
                 }
                 Poll::Ready(Ok(0)) => self.peer_closed = true,
-                Poll::Ready(Ok(count)) => {
-                    self.connection.record_read();
-                    Stats::add(&self.connection.stats().bytes_in, count as u64);
-                    if !self.inbox.is_inside_frame() {
-                        self.frame_started_at = None;
-                    } else if self.frame_started_at.is_none() || self.inbox.partial_bytes() < count
-                    {
-                        // The partial frame started in this read, so restart its timeout.
-                        self.frame_started_at = Some(now);
-                    }
-                }
+                Poll::Ready(Ok(count)) => self.record_read(count, now),
             }
         }
 
         // The read budget of this turn is used up, so yield to the worker's other connections.
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Reads the requests that have already arrived, so that they get a response before the
+    /// connection closes.
+    fn read_remaining_requests(&mut self, cx: &mut Context<'_>) {
+        for _ in 0..READS_PER_TURN {
+            let is_waiting = self.memory.as_ref().is_some_and(FrameMemory::is_waiting);
+            if is_waiting || !matches!(self.poll_read_frames(cx), Poll::Ready(Ok(1..))) {
+                break;
+            }
+        }
+    }
+
+    /// Updates the statistics and the timeouts after a read of `count` bytes.
+    fn record_read(&mut self, count: usize, now: Instant) {
+        self.connection.record_read();
+        Stats::add(&self.connection.stats().bytes_in, count as u64);
+
+        if !self.inbox.is_inside_frame() {
+            self.frame_started_at = None;
+        } else if self.frame_started_at.is_none() || self.inbox.partial_bytes() < count {
+            // The partial frame started in this read, so restart its timeout.
+            self.frame_started_at = Some(now);
+        }
     }
 
     /// Shuts down the write side and discards further input.
@@ -304,22 +317,23 @@ impl Driver {
         // Only reads reset the idle timer. Writes prove nothing, because the kernel accepts them
         // even for a dead peer. Slow readers have a separate timeout.
         let idle_at = self.connection.last_read() + limits.idle_timeout;
-        let busy = self.connection.in_flight() > 0
+        let is_busy = self.connection.in_flight() > 0
             || self.session.is_at_work()
             || self.connection.is_paused()
             || self.write_blocked_at.is_some();
-        if now >= idle_at && !busy {
+        if now >= idle_at && !is_busy {
             return Poll::Ready(CloseReason::Idle(limits.idle_timeout));
         }
 
         // A handler that runs longer than the idle timeout is no reason to close, so check again
         // later.
-        let mut wake_time = if busy && now >= idle_at {
+        let mut wake_time = if is_busy && now >= idle_at {
             now + limits.idle_timeout
         } else {
             idle_at
         };
 
+        // A partial frame must be completed in time. A larger frame gets more.
         if let Some(started_at) = self.frame_started_at {
             let allowed = limits.frame_timeout
                 + Duration::from_secs(self.inbox.frame_bytes() / FRAME_BYTES_PER_S_MIN);
@@ -329,11 +343,12 @@ impl Driver {
             wake_time = wake_time.min(started_at + allowed);
         }
 
-        if let Some(blocked) = self.write_blocked_at {
-            if now >= blocked + limits.write_timeout {
+        // The peer must keep reading its responses.
+        if let Some(blocked_at) = self.write_blocked_at {
+            if now >= blocked_at + limits.write_timeout {
                 return Poll::Ready(CloseReason::SlowReader(limits.write_timeout));
             }
-            wake_time = wake_time.min(blocked + limits.write_timeout);
+            wake_time = wake_time.min(blocked_at + limits.write_timeout);
         }
 
         let progress = self.memory.as_ref().map_or(Ok(None), |memory| {

@@ -82,6 +82,7 @@ impl Inbox {
         scratch: &mut [u8],
         session: &mut dyn Session,
     ) -> Poll<Result<usize, CloseReason>> {
+        // Discard the rest of a frame that the session has chosen to skip.
         if self.skip > 0 {
             let count = ready!(poll_read_into(stream, cx, scratch))?;
             let dropped = count.min(usize::try_from(self.skip).unwrap_or(usize::MAX));

@@ -17,7 +17,7 @@ use crate::admission::count_for_log;
 use crate::stream::Stream;
 
 /// Record type of a TLS handshake, which is the first byte that a TLS client sends (RFC 8446, 5.1).
-const TLS_HANDSHAKE: u8 = 22;
+pub(crate) const TLS_HANDSHAKE: u8 = 22;
 /// Response to a plaintext HTTP request on a TLS-only port.
 const TLS_REQUIRED_RESPONSE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
     Content-Length: 38\r\nConnection: close\r\n\r\nThis port requires TLS. Use https://.\n";

@@ -187,9 +187,11 @@ impl Server {
         });
         let connections = Arc::new(AtomicUsize::new(0));
         let (phase, phase_receiver) = watch::channel(ServerPhase::Serving);
+        // Each worker holds a sender, so `ended` closes when all of them have finished.
         let (ended_sender, ended) = mpsc::channel(1);
         let protocols: Arc<[Arc<dyn Protocol>]> = protocols.into();
 
+        // With `reuse_port`, each worker has its own listener on the same port.
         let mut listeners = vec![primary_listener];
         if options.reuse_port {
             for _ in 1..workers.len() {
@@ -213,24 +215,9 @@ impl Server {
             });
         }
 
-        for (index, listener) in listeners.into_iter().enumerate() {
-            let acceptor = Acceptor {
-                fixed_worker: options.reuse_port.then_some(index),
-                to_workers: to_workers.clone(),
-                workers: workers.clone(),
-                connections: connections.clone(),
-                connections_max: options.connections_max,
-                pool: options.admission.map(|admission| admission.connections),
-                stats: shared.stats.clone(),
-                policy: options.policy.clone(),
-            };
-            let phase = phase_receiver.clone();
-            workers.spawn(index, move || acceptor.run(listener, phase));
-        }
-
-        let adopter = Acceptor {
-            fixed_worker: None,
-            to_workers,
+        let new_acceptor = |fixed_worker| Acceptor {
+            fixed_worker,
+            to_workers: to_workers.clone(),
             workers: workers.clone(),
             connections: connections.clone(),
             connections_max: options.connections_max,
@@ -238,6 +225,13 @@ impl Server {
             stats: shared.stats.clone(),
             policy: options.policy.clone(),
         };
+        for (index, listener) in listeners.into_iter().enumerate() {
+            let acceptor = new_acceptor(options.reuse_port.then_some(index));
+            let phase = phase_receiver.clone();
+            workers.spawn(index, move || acceptor.run(listener, phase));
+        }
+        // This acceptor has no listener. It receives connections from another process.
+        let adopter = new_acceptor(None);
 
         Ok(Self {
             adopter,

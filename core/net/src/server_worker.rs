@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::address::set_nodelay;
 use crate::connection::{Connection, SharedServerState};
 use crate::driver::Driver;
+use crate::policy::TLS_HANDSHAKE;
 use crate::server::{AcceptedConnection, Released, ServerPhase};
 use crate::session::{Protocol, ProtocolWorker, Received, Recognition, Session};
 use crate::stats::Stats;
@@ -74,14 +75,7 @@ impl ServerWorker {
             };
             let Some(next) = next else { break };
 
-            let server_worker = self.clone();
-            self.live_connections.set(self.live_connections.get() + 1);
-            tokio::task::spawn_local(async move {
-                server_worker.serve(next).await;
-                server_worker
-                    .live_connections
-                    .set(server_worker.live_connections.get() - 1);
-            });
+            self.spawn_connection(next);
         }
 
         let phase = *phase.borrow();
@@ -94,6 +88,18 @@ impl ServerWorker {
             ServerPhase::Serving => Instant::now(),
         };
         self.drain_connections(deadline).await;
+    }
+
+    /// Serves a connection in a task of its own, and counts it until the task ends.
+    fn spawn_connection(self: &Rc<Self>, accepted: AcceptedConnection) {
+        let server_worker = self.clone();
+        self.live_connections.set(self.live_connections.get() + 1);
+        tokio::task::spawn_local(async move {
+            server_worker.serve(accepted).await;
+            server_worker
+                .live_connections
+                .set(server_worker.live_connections.get() - 1);
+        });
     }
 
     fn close_all_if_suspended(&self) {
@@ -112,18 +118,10 @@ impl ServerWorker {
         deadline: Instant,
     ) {
         loop {
+            // Start the connections that the acceptors have queued in the meantime.
             let acceptors_stopped = loop {
                 match accepted.try_recv() {
-                    Ok(next) => {
-                        let server_worker = self.clone();
-                        self.live_connections.set(self.live_connections.get() + 1);
-                        tokio::task::spawn_local(async move {
-                            server_worker.serve(next).await;
-                            server_worker
-                                .live_connections
-                                .set(server_worker.live_connections.get() - 1);
-                        });
-                    }
+                    Ok(next) => self.spawn_connection(next),
                     Err(TryRecvError::Empty) => break false,
                     Err(TryRecvError::Disconnected) => break true,
                 }
@@ -143,9 +141,9 @@ impl ServerWorker {
 
             for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
                 connection.release();
-                let quiet =
+                let is_quiet =
                     now >= connection.last_read() + QUIET_PERIOD && connection.in_flight() == 0;
-                if now >= deadline || quiet && !connection.releasable.get() {
+                if now >= deadline || is_quiet && !connection.releasable.get() {
                     connection.close(CloseReason::Drained);
                 }
             }
@@ -180,6 +178,7 @@ impl ServerWorker {
         }
     }
 
+    /// Serves an accepted or transferred connection until it closes, and logs the reason.
     async fn serve(self: &Rc<Self>, accepted: AcceptedConnection) {
         let AcceptedConnection {
             connection:
@@ -225,6 +224,7 @@ impl ServerWorker {
             }
         };
 
+        // Only an abnormal close is a warning.
         match reason {
             CloseReason::Peer
             | CloseReason::Drained
@@ -237,6 +237,8 @@ impl ServerWorker {
         }
     }
 
+    /// Configures the socket, and performs the TLS handshake if the port's policy or the server's
+    /// own TLS options call for one. A transferred connection is always plaintext.
     async fn prepare_stream(
         &self,
         stream: StdTcpStream,
@@ -257,6 +259,7 @@ impl ServerWorker {
         let Some(tls) = self.options.tls.as_ref().filter(|_| !is_transferred) else {
             return Ok(Stream::Plain(stream));
         };
+        // Unless plaintext is left to fail the handshake, detect it by the first byte.
         if self.options.without_tls != WithoutTls::Alert {
             let mut first_byte = [0];
             let peeked =
@@ -269,8 +272,7 @@ impl ServerWorker {
             if peeked.is_err() && self.options.without_tls == WithoutTls::Serve {
                 return Ok(Stream::Plain(stream));
             }
-            // A handshake begins with a record of type 22.
-            if matches!(peeked, Ok(Ok(1))) && first_byte != [22] {
+            if matches!(peeked, Ok(Ok(1))) && first_byte != [TLS_HANDSHAKE] {
                 return match self.options.without_tls {
                     WithoutTls::Serve => Ok(Stream::Plain(stream)),
                     _ => Err(CloseReason::Tls(

@@ -275,20 +275,23 @@ async fn requests_beyond_the_in_flight_limits_get_a_busy_response() {
     let server = start_bolt_server(options, SessionOptions::default());
     let busy = Status::ServerThreadPoolBusy.code();
 
+    // `later` responds after the given milliseconds. Two requests fill the connection's limit, so
+    // the third is rejected. All requests have the ID 5.
     let mut first = RawClient::connect(server.local_addr()).await;
-    let three = [
+    let three_requests = [
         request_frame("later", b"60000"),
         request_frame("later", b"60000"),
         request_frame("later", b"1"),
     ]
     .concat();
-    first.send(&three).await;
+    first.send(&three_requests).await;
     assert_eq!(
         first.receive().await,
         Some((5, busy, vec![])),
         "the connection's limit"
     );
 
+    // On a second connection, one request fills the server's limit of three.
     let mut second = RawClient::connect(server.local_addr()).await;
     second
         .send(
@@ -313,6 +316,7 @@ async fn oneway_gets_no_response_and_unknown_command_gets_an_error() {
     let server = start_bolt_server(ServerOptions::default(), SessionOptions::default());
     let mut raw = RawClient::connect(server.local_addr()).await;
     let mut out = Vec::new();
+    // One-way requests, with a known and an unknown action.
     for action in ["echo", "no such action"] {
         let head = Head {
             kind: Kind::Oneway { timeout_ms: 0 },
@@ -323,6 +327,7 @@ async fn oneway_gets_no_response_and_unknown_command_gets_an_error() {
             .unwrap();
     }
 
+    // An unknown command, followed by a heartbeat.
     let head = Head {
         command: diwan_wire_bolt::Command::Other(99),
         ..Head::request(10, 1, 0)
@@ -343,6 +348,7 @@ async fn oneway_gets_no_response_and_unknown_command_gets_an_error() {
     .finish()
     .unwrap();
 
+    // Only the unknown command and the heartbeat get a response.
     raw.send(&out).await;
     assert_eq!(
         raw.receive().await,

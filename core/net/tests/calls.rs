@@ -18,6 +18,18 @@ fn start_server() -> Server {
     start_bolt_server(ServerOptions::default(), SessionOptions::default())
 }
 
+/// Connects a client, and returns it with the receiver of its connection events.
+fn connect_with_events(
+    addr: SocketAddr,
+    mut options: ClientOptions,
+) -> (Client, mpsc::UnboundedReceiver<ClientEvent>) {
+    let (events, event_receiver) = mpsc::unbounded_channel();
+    options.events = Some(Arc::new(move |event: &ClientEvent| {
+        drop(events.send(event.clone()))
+    }));
+    (Client::connect(addr, options).unwrap(), event_receiver)
+}
+
 fn connect_client(addr: SocketAddr) -> Client {
     Client::connect(addr, ClientOptions::default()).unwrap()
 }
@@ -177,20 +189,17 @@ async fn calls_beyond_the_limit_fail_immediately() {
 async fn client_reconnects_after_a_server_restart() {
     let first = start_server();
     let addr = first.local_addr();
-    let (events, mut event_receiver) = mpsc::unbounded_channel();
     let options = ClientOptions {
         reconnect: (Duration::from_millis(5), Duration::from_millis(20)),
-        events: Some(Arc::new(move |event: &ClientEvent| {
-            drop(events.send(event.clone()))
-        })),
         ..ClientOptions::default()
     };
-    let client = Client::connect(addr, options).unwrap();
+    let (client, mut event_receiver) = connect_with_events(addr, options);
     assert!(matches!(
         event_receiver.recv().await,
         Some(ClientEvent::Connected(_))
     ));
 
+    // While the server is down, reconnecting fails and calls fail without being sent.
     first.stop(Duration::from_millis(100)).await;
     assert!(matches!(
         event_receiver.recv().await,
@@ -204,6 +213,7 @@ async fn client_reconnects_after_a_server_restart() {
     let rejected = call_action(client.peer(), "echo", b"x").await.unwrap_err();
     assert!(rejected.was_not_sent(), "{rejected}");
 
+    // The client finds a new server at the same address.
     let second = Server::start(
         addr,
         vec![diwan_core_net::bolt::Bolt::new(
@@ -265,17 +275,9 @@ async fn heartbeats_keep_idle_connections_and_detect_a_dead_server() {
     };
 
     let with_heartbeats = Client::connect(server.local_addr(), client_options(30)).unwrap();
-    let (closed, mut event_receiver) = mpsc::unbounded_channel();
-    let without_heartbeats = Client::connect(
-        server.local_addr(),
-        ClientOptions {
-            events: Some(Arc::new(move |event: &ClientEvent| {
-                drop(closed.send(event.clone()))
-            })),
-            ..client_options(60_000)
-        },
-    )
-    .unwrap();
+    let (without_heartbeats, mut event_receiver) =
+        connect_with_events(server.local_addr(), client_options(60_000));
+
     // The connection without heartbeats reaches the server's idle limit; the other does not.
     assert!(matches!(
         event_receiver.recv().await,
@@ -286,23 +288,14 @@ async fn heartbeats_keep_idle_connections_and_detect_a_dead_server() {
         Some(ClientEvent::Closed(..))
     ));
     assert_eq!(with_heartbeats.peer().state(), PeerState::Connected);
-    let opened = with_heartbeats.stats().snapshot();
-    assert!(opened.contains(&("connections_opened", 1)), "{opened:?}");
+    let stats = with_heartbeats.stats().snapshot();
+    assert!(stats.contains(&("connections_opened", 1)), "{stats:?}");
     drop(without_heartbeats);
 
     // A listener that accepts but never responds.
     let silent = tokio::net::TcpListener::bind(ANY).await.unwrap();
-    let (closed, mut event_receiver) = mpsc::unbounded_channel();
-    let _client = Client::connect(
-        silent.local_addr().unwrap(),
-        ClientOptions {
-            events: Some(Arc::new(move |event: &ClientEvent| {
-                drop(closed.send(event.clone()))
-            })),
-            ..client_options(10)
-        },
-    )
-    .unwrap();
+    let (_client, mut event_receiver) =
+        connect_with_events(silent.local_addr().unwrap(), client_options(10));
     assert!(matches!(
         event_receiver.recv().await,
         Some(ClientEvent::Connected(_))

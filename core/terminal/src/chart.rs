@@ -28,20 +28,10 @@ fn format_si(value: f64) -> String {
 /// Draws `lines` between two times, with a legend.
 pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> String {
     let drawn = &lines[..lines.len().min(MARKS.len())];
-    let finite = |line: &ChartLine| {
-        Vec::from_iter(
-            line.1
-                .iter()
-                .copied()
-                .filter(|(_, value)| value.is_finite()),
-        )
-    };
-    let range = |points: &[(u64, f64)]| {
-        let values = points.iter().map(|(_, value)| *value);
-        values.clone().reduce(f64::min).zip(values.reduce(f64::max))
-    };
 
-    let (low, high) = range(&Vec::from_iter(drawn.iter().flat_map(finite))).unwrap_or((0.0, 1.0));
+    // Give constant values a range, so that they are drawn in the middle.
+    let (low, high) =
+        value_range(&Vec::from_iter(drawn.iter().flat_map(finite_points))).unwrap_or((0.0, 1.0));
     let margin = if low == high {
         low.abs().max(1.0) / 2.0
     } else {
@@ -52,30 +42,22 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
 
     let mut plot = [[' '; CHART_COLUMNS]; ROWS];
     let mut legend = String::new();
+    // Maps a fraction from 0 to 1 to one of `count` rows or columns.
     let cell = |fraction: f64, count: usize| {
         ((fraction * (count - 1) as f64).round() as usize).min(count - 1)
     };
     for (line, mark) in drawn.iter().zip(MARKS) {
-        let points = finite(line);
+        let points = finite_points(line);
         for (time_ms, value) in &points {
             let elapsed = time_ms.saturating_sub(first_ms) as f64
                 / last_ms.saturating_sub(first_ms).max(1) as f64;
             plot[cell((high - value) / (high - low), ROWS)][cell(elapsed, CHART_COLUMNS)] = mark;
         }
 
-        let _ = write!(legend, "{mark} {}", replace_control_chars(&line.0));
-        let _ = match range(&points).zip(points.last()) {
-            Some(((min, max), (_, last))) => writeln!(
-                legend,
-                "  min {}, max {}, last {}",
-                format_si(min),
-                format_si(max),
-                format_si(*last)
-            ),
-            None => writeln!(legend, "  no finite value"),
-        };
+        write_legend_entry(&mut legend, mark, &line.0, &points);
     }
 
+    // Label each row with its value, and add the time axis below the rows.
     let mut text = String::new();
     for (index, row) in plot.iter().enumerate() {
         let value = high - (high - low) * index as f64 / (ROWS - 1) as f64;
@@ -106,6 +88,37 @@ pub fn render_chart(lines: &[ChartLine], (first_ms, last_ms): (u64, u64)) -> Str
         );
     }
     text
+}
+
+/// Returns the points of a line, except those that are infinite or NaN.
+fn finite_points(line: &ChartLine) -> Vec<(u64, f64)> {
+    Vec::from_iter(
+        line.1
+            .iter()
+            .copied()
+            .filter(|(_, value)| value.is_finite()),
+    )
+}
+
+/// Returns the lowest and the highest value.
+fn value_range(points: &[(u64, f64)]) -> Option<(f64, f64)> {
+    let values = points.iter().map(|(_, value)| *value);
+    values.clone().reduce(f64::min).zip(values.reduce(f64::max))
+}
+
+/// Appends a line with the mark and the name of a series, and a summary of its values.
+fn write_legend_entry(legend: &mut String, mark: char, name: &str, points: &[(u64, f64)]) {
+    let _ = write!(legend, "{mark} {}", replace_control_chars(name));
+    let _ = match value_range(points).zip(points.last()) {
+        Some(((min, max), (_, last))) => writeln!(
+            legend,
+            "  min {}, max {}, last {}",
+            format_si(min),
+            format_si(max),
+            format_si(*last)
+        ),
+        None => writeln!(legend, "  no finite value"),
+    };
 }
 
 #[cfg(test)]

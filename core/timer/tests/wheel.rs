@@ -27,31 +27,35 @@ fn arbitrary_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    /// The wheel agrees with a sorted map of the pending timers, keyed by due time and number.
     #[test]
     fn everything_comes_when_it_is_due_and_once(start in any::<u32>(), steps in prop::collection::vec(arbitrary_step(), 1..200)) {
         let mut now = u64::from(start);
         let mut wheel = Wheel::new(now);
         let mut model = BTreeMap::new();
         let mut keys = Vec::new();
+
+        // Only the steps that advance time reach the comparison below.
         for (number, step) in steps.into_iter().enumerate() {
-            let to = match step {
+            let target_time = match step {
                 Step::Insert(distance) => {
                     keys.push((wheel.insert(now + distance, number), now + distance, number));
                     model.insert((now + distance, number), ());
                     continue;
                 }
-                Step::Cancel(which) if !keys.is_empty() => {
-                    let (key, at, number) = keys[which % keys.len()];
-                    let waits = model.remove(&(at, number)).is_some();
-                    prop_assert_eq!(wheel.cancel(key), waits.then_some(number));
+                Step::Cancel(key_index) if !keys.is_empty() => {
+                    let (key, at, number) = keys[key_index % keys.len()];
+                    let was_pending = model.remove(&(at, number)).is_some();
+                    prop_assert_eq!(wheel.cancel(key), was_pending.then_some(number));
                     continue;
                 }
                 Step::Cancel(_) => continue,
                 Step::Advance(distance) => now + distance,
                 Step::Next => match wheel.next_wakeup() {
                     Some(next) => {
-                        let first = model.first_key_value().unwrap().0.0;
-                        prop_assert!(next <= first.max(now));
+                        // The wheel may wake up early, but never late.
+                        let earliest_due = model.first_key_value().unwrap().0.0;
+                        prop_assert!(next <= earliest_due.max(now));
                         next
                     }
                     None => {
@@ -60,9 +64,11 @@ proptest! {
                     }
                 },
             };
-            now = now.max(to);
+
+            // Exactly the timers that are due by now fire.
+            now = now.max(target_time);
             let mut due = Vec::new();
-            wheel.advance(to, |number| due.push(number));
+            wheel.advance(target_time, |number| due.push(number));
             let later = model.split_off(&(now + 1, 0));
             let mut expected: Vec<_> = model.keys().map(|&(_, number)| number).collect();
             model = later;

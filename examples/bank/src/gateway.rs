@@ -168,22 +168,8 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
         diwan::guard::Guard::global().connect(node.to_string(), "bank-gateway")?;
     }
 
-    let mut accounts = Vec::new();
     let registry = start_registry_client("bank-gateway", &options.registry)?;
-    for shard in &options.accounts {
-        let consumer = ConsumerOptions {
-            unique_id: shard.unique_id(),
-            timeout: Duration::from_secs(2),
-            ..ConsumerOptions::default()
-        };
-        accounts.push(ShardClient {
-            shard: *shard,
-            client: match options.mesh {
-                Some(mesh) => AccountsClient::direct(&format!("bolt://{mesh}"), consumer)?,
-                None => AccountsClient::discovered(&registry, consumer)?,
-            },
-        });
-    }
+    let accounts = connect_to_shards(options, &registry)?;
 
     let executor = match options.sagas {
         Some(sagas) => TransferExecutor::Sagas(SagaClient::new(sagas)),
@@ -231,55 +217,36 @@ pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
+/// Creates a client for each account shard. It calls through the proxy if there is one, and
+/// otherwise finds its providers in the registry.
+fn connect_to_shards(
+    options: &GatewayOptions,
+    registry: &diwan::rpc::registry::RegistryClient,
+) -> Result<Vec<ShardClient>, diwan::rpc::SetupError> {
+    let mut accounts = Vec::new();
+    for shard in &options.accounts {
+        let consumer = ConsumerOptions {
+            unique_id: shard.unique_id(),
+            timeout: Duration::from_secs(2),
+            ..ConsumerOptions::default()
+        };
+        accounts.push(ShardClient {
+            shard: *shard,
+            client: match options.mesh {
+                Some(mesh) => AccountsClient::direct(&format!("bolt://{mesh}"), consumer)?,
+                None => AccountsClient::discovered(registry, consumer)?,
+            },
+        });
+    }
+    Ok(accounts)
+}
+
+/// Serves `POST /transfers`.
 async fn handle_transfer(
     State(gateway): State<Arc<Gateway>>,
     Json(request): Json<TransferRequest>,
 ) -> (StatusCode, Json<TransferResponse>) {
-    let TransferRequest {
-        id,
-        from,
-        to,
-        amount,
-    } = request;
-    let outcome = match Cents::parse_positive(&amount) {
-        Err(error) => TransferOutcome::Rejected(error.to_string()),
-        Ok(_) if id.is_empty() || from == to => {
-            TransferOutcome::Rejected("a transfer needs an ID and two different accounts".into())
-        }
-        Ok(amount) => match (gateway.shard_for(&from), gateway.shard_for(&to)) {
-            (Some(source), Some(target)) => {
-                let shards = (source.shard, target.shard);
-                let transfer = Transfer {
-                    id,
-                    from,
-                    to,
-                    amount,
-                };
-
-                let limit_rejection = gateway.limit.rejection_reason(amount);
-                // The future is large, so box it to avoid copying it between functions.
-                let execution = Box::pin(gateway.executor.execute(
-                    &transfer,
-                    shards,
-                    gateway.wait_max,
-                ));
-                match &gateway.notices {
-                    // The limit does not apply to a transfer that started under an earlier limit.
-                    _ if limit_rejection.is_some()
-                        && !gateway.executor.may_have_started(&transfer.id).await =>
-                    {
-                        TransferOutcome::Rejected(limit_rejection.unwrap_or_default())
-                    }
-                    Some(notices) => notices.run_with_notification(&transfer, execution).await,
-                    None => execution.await,
-                }
-            }
-            (None, _) => TransferOutcome::Rejected(format!("account {from} does not exist")),
-            (_, None) => TransferOutcome::Rejected(format!("account {to} does not exist")),
-        },
-    };
-
-    let (code, status, reason) = match outcome {
+    let (code, status, reason) = match execute_transfer(&gateway, request).await {
         TransferOutcome::Done => (StatusCode::OK, "done", None),
         TransferOutcome::Rejected(reason) => {
             (StatusCode::UNPROCESSABLE_ENTITY, "rejected", Some(reason))
@@ -295,6 +262,55 @@ async fn handle_transfer(
             reason,
         }),
     )
+}
+
+/// Validates a transfer, checks it against the limit, and executes it.
+async fn execute_transfer(gateway: &Gateway, request: TransferRequest) -> TransferOutcome {
+    let TransferRequest {
+        id,
+        from,
+        to,
+        amount,
+    } = request;
+    let amount = match Cents::parse_positive(&amount) {
+        Ok(amount) => amount,
+        Err(error) => return TransferOutcome::Rejected(error.to_string()),
+    };
+    if id.is_empty() || from == to {
+        return TransferOutcome::Rejected(
+            "a transfer needs an ID and two different accounts".into(),
+        );
+    }
+
+    let shards = match (gateway.shard_for(&from), gateway.shard_for(&to)) {
+        (Some(source), Some(target)) => (source.shard, target.shard),
+        (None, _) => return TransferOutcome::Rejected(format!("account {from} does not exist")),
+        (_, None) => return TransferOutcome::Rejected(format!("account {to} does not exist")),
+    };
+    let transfer = Transfer {
+        id,
+        from,
+        to,
+        amount,
+    };
+
+    // The limit does not apply to a transfer that started under an earlier limit.
+    if let Some(reason) = gateway.limit.rejection_reason(amount)
+        && !gateway.executor.may_have_started(&transfer.id).await
+    {
+        return TransferOutcome::Rejected(reason);
+    }
+
+    // The future is large, so box it to avoid copying it between functions.
+    let execution = Box::pin(
+        gateway
+            .executor
+            .execute(&transfer, shards, gateway.wait_max),
+    );
+    match &gateway.notices {
+        Some(notices) => notices.run_with_notification(&transfer, execution).await,
+        None => execution.await,
+    }
 }
 
 async fn handle_get_account(

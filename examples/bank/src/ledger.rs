@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread;
 
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
@@ -328,11 +328,7 @@ fn commit_batch(
 
 /// Applies one step. If the step is rejected, nothing changes.
 pub(crate) fn apply_step(transaction: &WriteTransaction, step: &Step) -> Result<(), LedgerError> {
-    let mut accounts = store_result(transaction.open_table(ACCOUNTS))?;
-    let mut entries = store_result(transaction.open_table(ENTRIES))?;
-    let mut holds = store_result(transaction.open_table(HOLDS))?;
-    let mut cancelled = store_result(transaction.open_table(CANCELLED))?;
-
+    let mut tables = Tables::open(transaction)?;
     match step {
         Step::Branch {
             key,
@@ -341,107 +337,148 @@ pub(crate) fn apply_step(transaction: &WriteTransaction, step: &Step) -> Result<
         } => {
             // The fence calls this function again, and redb allows a table to be open only once at
             // a time.
-            drop((accounts, entries, holds, cancelled));
-            return fence::apply_fenced(transaction, key, *operation, entry);
+            drop(tables);
+            fence::apply_fenced(transaction, key, *operation, entry)
         }
-        Step::Cancel { transfer } => {
-            store_result(cancelled.insert(transfer.as_str(), ()))?;
-            let debit = store_result(entries.remove((transfer.as_str(), Side::Debit as u8)))?.map(
-                |entry| {
-                    let (account, cents) = entry.value();
-                    (account.to_owned(), cents)
-                },
-            );
-            if let Some((account, cents)) = debit {
-                let (balance, held) = read_amounts(&accounts, &account)?;
-                store_result(accounts.insert(account.as_str(), (balance + cents, held)))?;
-            }
-        }
+        Step::Cancel { transfer } => tables.cancel(transfer),
         Step::Hold {
             transfer,
             account,
             cents,
-        } => {
-            let repeated = match store_result(entries.get((transfer.as_str(), Side::Debit as u8)))?
-            {
-                // The debit is already booked, so the hold was consumed.
-                Some(entry) => Some(entry.value() == (account.as_str(), *cents)),
-                None => store_result(holds.get(transfer.as_str()))?
-                    .map(|hold| hold.value() == (account.as_str(), *cents)),
-            };
-            match repeated {
-                Some(true) => return Ok(()),
-                Some(false) => return Err(LedgerError::Conflict(transfer.clone())),
-                None => {}
-            }
+        } => tables.hold(transfer, account, *cents),
+        Step::Release { transfer } => tables.release(transfer),
+        Step::Book(entry) => tables.book(entry),
+    }
+}
 
-            let (balance, held) = read_amounts(&accounts, account)?;
-            let held = reserve_funds(account, balance, held, *cents)?;
-            store_result(accounts.insert(account.as_str(), (balance, held)))?;
-            store_result(holds.insert(transfer.as_str(), (account.as_str(), *cents)))?;
-        }
-        Step::Release { transfer } => {
-            let hold = store_result(holds.remove(transfer.as_str()))?.map(|hold| {
-                let (account, cents) = hold.value();
+/// The ledger's tables, open in one write transaction.
+struct Tables<'t> {
+    accounts: Table<'t, &'static str, (i64, i64)>,
+    entries: Table<'t, (&'static str, u8), (&'static str, i64)>,
+    holds: Table<'t, &'static str, (&'static str, i64)>,
+    cancelled: Table<'t, &'static str, ()>,
+}
+
+impl<'t> Tables<'t> {
+    fn open(transaction: &'t WriteTransaction) -> Result<Self, LedgerError> {
+        Ok(Self {
+            accounts: store_result(transaction.open_table(ACCOUNTS))?,
+            entries: store_result(transaction.open_table(ENTRIES))?,
+            holds: store_result(transaction.open_table(HOLDS))?,
+            cancelled: store_result(transaction.open_table(CANCELLED))?,
+        })
+    }
+
+    /// Reverses a transfer's debit if it is booked, and prevents it from being booked later.
+    fn cancel(&mut self, transfer: &str) -> Result<(), LedgerError> {
+        store_result(self.cancelled.insert(transfer, ()))?;
+
+        let debit =
+            store_result(self.entries.remove((transfer, Side::Debit as u8)))?.map(|entry| {
+                let (account, cents) = entry.value();
                 (account.to_owned(), cents)
             });
-            if let Some((account, cents)) = hold {
-                let (balance, held) = read_amounts(&accounts, &account)?;
-                store_result(accounts.insert(account.as_str(), (balance, held - cents)))?;
-            }
+        if let Some((account, cents)) = debit {
+            let (balance, held) = read_amounts(&self.accounts, &account)?;
+            store_result(
+                self.accounts
+                    .insert(account.as_str(), (balance + cents, held)),
+            )?;
         }
-        Step::Book(Entry {
+        Ok(())
+    }
+
+    /// Reserves money for a transfer's debit. Repeating the same hold changes nothing.
+    fn hold(&mut self, transfer: &str, account: &str, cents: i64) -> Result<(), LedgerError> {
+        let matches_earlier_hold =
+            match store_result(self.entries.get((transfer, Side::Debit as u8)))? {
+                // The debit is already booked, so the hold was consumed.
+                Some(entry) => Some(entry.value() == (account, cents)),
+                None => store_result(self.holds.get(transfer))?
+                    .map(|hold| hold.value() == (account, cents)),
+            };
+        match matches_earlier_hold {
+            Some(true) => return Ok(()),
+            Some(false) => return Err(LedgerError::Conflict(transfer.to_owned())),
+            None => {}
+        }
+
+        let (balance, held) = read_amounts(&self.accounts, account)?;
+        let held = reserve_funds(account, balance, held, cents)?;
+        store_result(self.accounts.insert(account, (balance, held)))?;
+        store_result(self.holds.insert(transfer, (account, cents)))?;
+        Ok(())
+    }
+
+    /// Releases a transfer's hold, if it has one.
+    fn release(&mut self, transfer: &str) -> Result<(), LedgerError> {
+        let hold = store_result(self.holds.remove(transfer))?.map(|hold| {
+            let (account, cents) = hold.value();
+            (account.to_owned(), cents)
+        });
+        if let Some((account, cents)) = hold {
+            let (balance, held) = read_amounts(&self.accounts, &account)?;
+            store_result(
+                self.accounts
+                    .insert(account.as_str(), (balance, held - cents)),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Books one side of a transfer. Repeating the same entry changes nothing.
+    fn book(&mut self, entry: &Entry) -> Result<(), LedgerError> {
+        let Entry {
             transfer,
             side,
             account,
             cents,
-        }) => {
-            let key = (transfer.as_str(), *side as u8);
-            if let Some(entry) = store_result(entries.get(key))? {
-                let same = entry.value() == (account.as_str(), *cents);
-                return if same {
-                    Ok(())
-                } else {
-                    Err(LedgerError::Conflict(transfer.clone()))
-                };
-            }
+        } = entry;
+        let key = (transfer.as_str(), *side as u8);
+        let content = (account.as_str(), *cents);
+        if let Some(booked) = store_result(self.entries.get(key))? {
+            return if booked.value() == content {
+                Ok(())
+            } else {
+                Err(LedgerError::Conflict(transfer.clone()))
+            };
+        }
 
-            if *side == Side::Debit && store_result(cancelled.get(transfer.as_str()))?.is_some() {
-                return Err(LedgerError::Cancelled(transfer.clone()));
-            }
+        if *side == Side::Debit && store_result(self.cancelled.get(transfer.as_str()))?.is_some() {
+            return Err(LedgerError::Cancelled(transfer.clone()));
+        }
 
-            let (balance, held) = read_amounts(&accounts, account)?;
-            let after = match side {
-                Side::Credit if *cents <= 0 => return Err(LedgerError::Amount(*cents)),
-                Side::Credit => (
-                    balance
-                        .checked_add(*cents)
-                        .ok_or(LedgerError::Amount(*cents))?,
-                    held,
-                ),
-                Side::Debit => {
-                    let hold = store_result(holds.get(transfer.as_str()))?
-                        .map(|hold| hold.value() == (account, *cents));
-                    match hold {
-                        Some(true) => {
-                            store_result(holds.remove(transfer.as_str()))?;
-                            (balance - cents, held - cents)
-                        }
-                        Some(false) => return Err(LedgerError::Conflict(transfer.clone())),
-                        None => {
-                            reserve_funds(account, balance, held, *cents)?;
-                            (balance - cents, held)
-                        }
+        let (balance, held) = read_amounts(&self.accounts, account)?;
+        let new_amounts = match side {
+            Side::Credit if *cents <= 0 => return Err(LedgerError::Amount(*cents)),
+            Side::Credit => (
+                balance
+                    .checked_add(*cents)
+                    .ok_or(LedgerError::Amount(*cents))?,
+                held,
+            ),
+            // A debit consumes its hold. Without one, the funds must be available now.
+            Side::Debit => {
+                let matches_hold = store_result(self.holds.get(transfer.as_str()))?
+                    .map(|hold| hold.value() == content);
+                match matches_hold {
+                    Some(true) => {
+                        store_result(self.holds.remove(transfer.as_str()))?;
+                        (balance - cents, held - cents)
+                    }
+                    Some(false) => return Err(LedgerError::Conflict(transfer.clone())),
+                    None => {
+                        reserve_funds(account, balance, held, *cents)?;
+                        (balance - cents, held)
                     }
                 }
-            };
+            }
+        };
 
-            store_result(accounts.insert(account.as_str(), after))?;
-            store_result(entries.insert(key, (account.as_str(), *cents)))?;
-        }
+        store_result(self.accounts.insert(account.as_str(), new_amounts))?;
+        store_result(self.entries.insert(key, content))?;
+        Ok(())
     }
-
-    Ok(())
 }
 
 /// Checks that a branch's try may proceed. No other transaction may have booked or reserved the
@@ -476,9 +513,9 @@ pub(crate) fn check_try_allowed(
         Side::Credit => Ok(()),
         Side::Debit => {
             let holds = store_result(transaction.open_table(HOLDS))?;
-            let held =
+            let matches_hold =
                 store_result(holds.get(transfer.as_str()))?.map(|hold| hold.value() == content);
-            match held {
+            match matches_hold {
                 None => Ok(()),
                 Some(true) => Err(LedgerError::UnderWay(transfer.clone())),
                 Some(false) => Err(LedgerError::Conflict(transfer.clone())),
@@ -597,6 +634,7 @@ mod tests {
 
     #[tokio::test]
     async fn rejected_steps_change_nothing() {
+        // Both accounts start with 1,000 cents. The first has 900 on hold.
         let directory = tempfile::tempdir().unwrap();
         let ledger = Ledger::open(&directory.path().join("l.redb"), 1..3, 1000).unwrap();
         ledger.apply(hold_step("t1", "A0001", 900)).await.unwrap();
@@ -645,6 +683,7 @@ mod tests {
             assert_eq!(ledger.balances().unwrap(), before);
         }
 
+        // Releasing the hold twice frees the money once.
         ledger
             .apply(Step::Release {
                 transfer: "t1".into(),

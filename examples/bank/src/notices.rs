@@ -98,6 +98,7 @@ impl Notices {
             TransferOutcome::Unknown(_) => return outcome,
         };
 
+        // Send the decision in the background, so that it does not delay the response.
         let pending = self
             .pending
             .lock()

@@ -71,6 +71,7 @@ pub fn read_lines(file: &[u8]) -> Vec<Line> {
     lines
 }
 
+/// Parses and validates one CSV line with the fields `id,from,to,amount,currency,memo`.
 fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
     let line = std::str::from_utf8(bytes).map_err(|_| "not UTF-8")?;
     if line.trim().is_empty() {

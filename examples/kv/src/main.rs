@@ -89,33 +89,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .collect::<Result<Vec<PeerId>, _>>()?;
 
     let members = Configuration::of(peers);
-    let mut groups = Vec::new();
-    let mut shards = Vec::new();
-    for index in 0..arguments.groups {
-        let name = requests::group_name(&arguments.group, index);
-        let shared = machine::SharedMap::default();
-        let node_name = shared.clone();
-        let mut group = GroupOptions::new(&name, members.clone(), move || {
-            if arguments.snapshot_files {
-                Box::new(machine::TwoFileStateMachine(machine::KvStateMachine::new(
-                    node_name,
-                )))
-            } else {
-                Box::new(machine::KvStateMachine::new(node_name))
-            }
-        });
+    let (groups, shards) = create_groups(&arguments, &members);
 
-        group.snapshot_files = arguments.snapshot_files;
-        group.begins_with_all = arguments.begin_with_all;
-        // Store commands without an envelope, so that JRaft members can read them.
-        group.plain = true;
-        group.election_timeout = Duration::from_millis(arguments.election_timeout_ms);
-        group.snapshot_keep_entries = arguments.snapshot_keep_entries;
-        groups.push(group);
-        shards.push((name, shared));
-    }
-
-    let shared = shards
+    // The HTTP server uses only the first group.
+    let first_shard = shards
         .first()
         .map(|(_, shared)| shared.clone())
         .unwrap_or_default();
@@ -123,6 +100,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     options.wal.segment_bytes = arguments.segment_bytes;
     options.app = Some(requests::request_handler(shards));
 
+    // The groups are replicated by Raft, or stored in an external log store.
     let (node, logs) = match arguments.log {
         None => (diwan::raft::start(options, groups)?, None),
         Some(address) => {
@@ -148,20 +126,70 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("READY {}", arguments.id);
 
     if let Some(port) = arguments.http {
-        web::start_http_server(port, node.clone(), arguments.group.clone(), shared).await?;
+        web::start_http_server(port, node.clone(), arguments.group.clone(), first_shard).await?;
     }
 
-    let mut interval =
-        tokio::time::interval(Duration::from_secs(arguments.snapshot_interval_s.max(1)));
+    let snapshot_interval = Duration::from_secs(arguments.snapshot_interval_s.max(1));
+    serve_until_stopped(&node, &arguments.group, snapshot_interval).await?;
+
+    if let Some(logs) = logs {
+        logs.stop(Duration::from_secs(1)).await;
+    }
+    node.stop().await;
+    Ok(())
+}
+
+/// Returns the options of each group, and its name with the map that its state machine fills.
+fn create_groups(
+    arguments: &Arguments,
+    members: &Configuration,
+) -> (Vec<GroupOptions>, Vec<(String, machine::SharedMap)>) {
+    let snapshot_files = arguments.snapshot_files;
+    let mut groups = Vec::new();
+    let mut shards = Vec::new();
+    for index in 0..arguments.groups {
+        let name = requests::group_name(&arguments.group, index);
+        let shared = machine::SharedMap::default();
+        let map = shared.clone();
+        let mut group = GroupOptions::new(&name, members.clone(), move || {
+            let machine = machine::KvStateMachine::new(map);
+            if snapshot_files {
+                Box::new(machine::TwoFileStateMachine(machine))
+            } else {
+                Box::new(machine)
+            }
+        });
+
+        group.snapshot_files = snapshot_files;
+        group.begins_with_all = arguments.begin_with_all;
+        // Store commands without an envelope, so that JRaft members can read them.
+        group.plain = true;
+        group.election_timeout = Duration::from_millis(arguments.election_timeout_ms);
+        group.snapshot_keep_entries = arguments.snapshot_keep_entries;
+        groups.push(group);
+        shards.push((name, shared));
+    }
+    (groups, shards)
+}
+
+/// Takes periodic snapshots of `group` until a stop signal arrives. Exits the process if the node
+/// fails.
+async fn serve_until_stopped(
+    node: &diwan::raft::NodeHandle,
+    group: &str,
+    snapshot_interval: Duration,
+) -> std::io::Result<()> {
+    let mut interval = tokio::time::interval(snapshot_interval);
+    // The first tick completes immediately.
     interval.tick().await;
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
 
     loop {
         tokio::select! {
-            _ = terminate.recv() => break,
-            _ = tokio::signal::ctrl_c() => break,
+            _ = terminate.recv() => return Ok(()),
+            _ = tokio::signal::ctrl_c() => return Ok(()),
             _ = interval.tick() => {
-                let group = arguments.group.clone();
+                let group = group.to_owned();
                 node.run(move |node| node.snapshot(&group));
             }
             why = node.failed() => {
@@ -170,10 +198,4 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             }
         }
     }
-
-    if let Some(logs) = logs {
-        logs.stop(Duration::from_secs(1)).await;
-    }
-    node.stop().await;
-    Ok(())
 }

@@ -345,6 +345,8 @@ struct ArchiveWriter {
 }
 
 impl ArchiveWriter {
+    /// Runs the writer thread: writes the queued records in batches, and syncs when that is due or
+    /// requested. Syncs once more after the last sender is dropped.
     fn run(mut self, job_receiver: &Receiver<Job>) {
         loop {
             let wait = self.sync_deadline.map_or(Duration::MAX, |due| {
@@ -359,6 +361,7 @@ impl ArchiveWriter {
                 Err(RecvTimeoutError::Disconnected) => break,
             };
 
+            // Wait briefly for more records, so that they share a transaction.
             if matches!(first, Job::Add(_)) && self.counts.waiting.load(Relaxed) < LINGER_BELOW {
                 thread::park_timeout(LINGER);
             }

@@ -242,6 +242,8 @@ impl Store {
         self.with_database(|database| self.write_batch(database, batch, sync))
     }
 
+    /// Adds `batch` in one transaction, and deletes the oldest records beyond the retention limits.
+    /// Returns the number of stored records.
     fn write_batch(&self, database: &Database, batch: Vec<Entry>, sync: bool) -> Result<u64> {
         let mut newest_ms = self.newest_ms.lock();
 
@@ -265,20 +267,21 @@ impl Store {
                 self.store_error(ids.insert(entry.id.as_str(), key))?;
             }
 
+            // A record's age is relative to the newest record, not to the clock.
             let mut count = self.store_error(writer.entries.len())?;
-            let from_ms = newest_ms.saturating_sub(retention.keep_ms);
+            let keep_from_ms = newest_ms.saturating_sub(retention.keep_ms);
             for _ in 0..deletions_max {
-                let Some(first) = self.store_error(writer.entries.first())? else {
+                let Some(oldest) = self.store_error(writer.entries.first())? else {
                     break;
                 };
-                let key = first.0.value();
-                let (ended_ms, id, _) = first.1.value();
-                if ended_ms >= from_ms && count <= retention.entries_max {
+                let key = oldest.0.value();
+                let (ended_ms, id, _) = oldest.1.value();
+                if ended_ms >= keep_from_ms && count <= retention.entries_max {
                     break;
                 }
 
                 let id = id.to_owned();
-                drop(first);
+                drop(oldest);
                 self.store_error(writer.remove(key))?;
 
                 // The ID may now refer to a later record.

@@ -42,9 +42,9 @@ pub fn backup_seeds() -> Vec<Vec<u8>> {
         Part::End(Total::default()),
     ];
 
-    let mut whole = Vec::new();
+    let mut backup = Vec::new();
     // Writing to a `Vec` cannot fail.
-    if let Ok(mut writer) = PartWriter::begin(&mut whole) {
+    if let Ok(mut writer) = PartWriter::begin(&mut backup) {
         for part in &parts {
             let _ = writer.write_part(part);
         }
@@ -54,5 +54,5 @@ pub fn backup_seeds() -> Vec<Vec<u8>> {
         let (kind, content) = part.encode();
         [&[kind], &content[..]].concat()
     });
-    contents.chain([whole]).collect()
+    contents.chain([backup]).collect()
 }

@@ -39,7 +39,7 @@ pub(crate) fn read_backup<S: Sink>(
     let mut sink = begin(&head)?;
 
     // Index of the last entry read from the current log, and the index at which that log must end.
-    let mut entries = None::<(u64, u64)>;
+    let mut log_progress = None::<(u64, u64)>;
     let mut in_file = false;
     let mut attachments = AttachmentCheck::new(machines, head.is_self_contained);
 
@@ -48,13 +48,18 @@ pub(crate) fn read_backup<S: Sink>(
         let part = reader.read_part()?;
 
         let ends_log = matches!(part, Part::Log(_) | Part::File(_) | Part::End(_));
-        if ends_log && entries.take().is_some_and(|(read, last)| read != last) {
+        if ends_log
+            && log_progress
+                .take()
+                .is_some_and(|(read_index, last_index)| read_index != last_index)
+        {
             return Err(malformed(offset, "log entries are missing").into());
         }
         attachments
             .observe(&part)
             .map_err(|error| malformed(offset, &format!("a log cannot be replayed: {error}")))?;
 
+        // A part is valid only inside the log or file that an earlier part has started.
         match part {
             Part::Aborted(reason) => return Err(BackupError::Aborted(reason).into()),
             Part::Log(log) => {
@@ -62,23 +67,23 @@ pub(crate) fn read_backup<S: Sink>(
                     return Err(malformed(offset, "a log ends before its snapshot").into());
                 }
                 in_file = false;
-                entries = Some((log.after.0, log.last.0));
+                log_progress = Some((log.after.0, log.last.0));
                 sink.begin_log(&log)?;
             }
-            Part::State(data) if entries.is_some() => sink.write_state(&data)?,
+            Part::State(data) if log_progress.is_some() => sink.write_state(&data)?,
             Part::Entries(batch) => {
-                let Some((read, last)) = &mut entries else {
+                let Some((read_index, last_index)) = &mut log_progress else {
                     return Err(malformed(offset, "log entries appear outside a log").into());
                 };
                 for entry in &batch {
-                    if entry.id.index != *read + 1 || entry.id.index > *last {
+                    if entry.id.index != *read_index + 1 || entry.id.index > *last_index {
                         return Err(malformed(offset, "log entries are not consecutive").into());
                     }
-                    *read += 1;
+                    *read_index += 1;
                 }
                 sink.write_entries(batch)?;
             }
-            Part::Ended(records) if entries.is_some() => sink.write_records(records)?,
+            Part::Ended(records) if log_progress.is_some() => sink.write_records(records)?,
             Part::File(path) => {
                 in_file = true;
                 sink.begin_file(&path)?;

@@ -140,13 +140,15 @@ struct RestoreSink {
 }
 
 impl RestoreSink {
+    /// Prepares the data directory at `path` for a restore. It must be missing or empty, or hold an
+    /// unfinished earlier copy.
     fn begin(path: &Path, head: &Head, options: RestoreOptions<'_>) -> Result<Self, RestoreError> {
         let node = match options.node {
             Some(node) => node.clone(),
-            None => {
-                let named = head.node.parse();
-                named.map_err(|_| RestoreError::Node(head.node.clone()))?
-            }
+            None => head
+                .node
+                .parse()
+                .map_err(|_| RestoreError::Node(head.node.clone()))?,
         };
 
         let io_error = |error| RestoreError::Io {
@@ -170,6 +172,7 @@ impl RestoreSink {
 
         let mut stopped = Stopped::begin(path, &node)?;
         stopped.begin_cluster()?;
+        // Remove what an unfinished copy has left outside the logs.
         for leftover in ["archive", "observe"].map(|name| path.join(name)) {
             if leftover.exists() {
                 fs::remove_dir_all(&leftover).map_err(io_error)?;

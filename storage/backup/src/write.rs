@@ -117,6 +117,8 @@ fn wait_for_intact_archive(archive: &Archive) -> Result<(), WriteError> {
     Ok(())
 }
 
+/// Writes the body of a backup: each log with its archive, then the logs' attachments, and then the
+/// other files.
 fn write_content(
     writer: &mut PartWriter<impl Write>,
     source: &Source,
@@ -145,6 +147,8 @@ fn write_content(
             }
         }
 
+        // A self-contained backup also includes the attachments that have moved to the object
+        // store.
         if source.head.is_self_contained {
             let objects = log.required_objects.iter();
             let objects: Vec<_> = objects
@@ -242,6 +246,7 @@ fn for_each_chunk(
     }
 }
 
+/// Writes one log: its description, its snapshot, and the entries after that snapshot.
 fn write_log(
     writer: &mut PartWriter<impl Write>,
     log: &mut LogCopy,

@@ -131,12 +131,13 @@ impl Block {
             commands: Vec::new(),
         };
 
+        // The commands are preceded by their count, and each one by its length.
         for _ in 0..rest.get_u32() {
-            let bytes = rest.try_get_u32().map_err(|_| length_error())? as usize;
-            if bytes > rest.len() {
+            let length = rest.try_get_u32().map_err(|_| length_error())? as usize;
+            if length > rest.len() {
                 return Err(length_error());
             }
-            block.commands.push(rest.split_to(bytes));
+            block.commands.push(rest.split_to(length));
         }
 
         if rest.is_empty() && !block.commands.is_empty() {

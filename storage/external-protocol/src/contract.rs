@@ -227,6 +227,8 @@ where
     );
 }
 
+/// Checks that `Append` accepts only the next block number in the current term, stores any bytes,
+/// and affects only its own log.
 async fn check_append<A, R>(log: &TestLog<'_, A>, other_log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
@@ -306,6 +308,8 @@ where
     assert!(other_log.read(0, 1 << 20).await.is_empty());
 }
 
+/// Checks that `Take` succeeds only if the term, the beat and the next block number are still those
+/// that the caller has seen, and that it starts a new term.
 async fn check_take<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
@@ -369,6 +373,7 @@ where
         "a stale Take must fail even for the same owner"
     );
 
+    // An append shows that the owner is active. Once that has been seen, the log can be taken.
     assert!(log.append(first_term, 0, b"zero").await);
     assert_eq!(
         log.try_take(head.seen, "b").await,
@@ -404,6 +409,7 @@ where
     );
 }
 
+/// Checks that a `Take` is atomic with respect to another `Take` and to an `Append`.
 async fn check_concurrent_takes<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
@@ -445,6 +451,8 @@ where
     }
 }
 
+/// Checks that the owner's `Beat` changes only the beat, which makes an earlier view of the log too
+/// old for a `Take`.
 async fn check_beat<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
@@ -475,6 +483,7 @@ where
         );
     }
 
+    // A beat with the wrong term changes nothing.
     assert!(!log.is_executed(Request::Beat { term: term + 1 }).await);
     assert!(beats.contains(&log.read_head().await.seen.beat));
 
@@ -489,6 +498,8 @@ where
     );
 }
 
+/// Checks that `Resign` leaves the log without an owner, so that it accepts no write until the next
+/// `Take`.
 async fn check_resign<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
@@ -498,6 +509,7 @@ where
     assert!(log.append(first_term, 0, b"zero").await);
     let seen_while_owned = log.read_head().await.seen;
 
+    // Only the current term can resign.
     assert!(
         !log.is_executed(Request::Resign {
             term: first_term + 1
@@ -562,6 +574,7 @@ where
     assert_eq!(log.read(0, 1 << 20).await, [&b"zero"[..], b"one"]);
 }
 
+/// Checks that every write of a former owner is rejected and changes nothing.
 async fn check_stale_owner_is_fenced<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
@@ -606,6 +619,8 @@ where
     assert!(log.append(term, 1, b"one").await);
 }
 
+/// Checks that `Read` returns consecutive blocks, at least one, and exceeds its size limit by at
+/// most the last block.
 async fn check_read<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
@@ -651,6 +666,7 @@ where
     }
     assert_eq!(next, 40, "repeated reads must return all blocks");
 
+    // There is nothing to read at or beyond the end.
     assert!(log.read(40, 1 << 20).await.is_empty());
     assert!(log.read(1000, 1 << 20).await.is_empty());
 }
@@ -689,12 +705,14 @@ where
     assert_eq!(log.get_chunk(1, 0).await.as_deref(), Some(&large_value[..]));
 }
 
+/// Checks that chunks are stored by log, snapshot and chunk number, and only in the current term.
 async fn check_snapshot_chunks<A, R>(log: &TestLog<'_, A>, other_log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
     R: Future<Output = StoreResult<Reply>>,
 {
     let term = log.take_ownership("a").await;
+    // Numbers such as 1, 10 and 12 would be confused by a store that matches key prefixes.
     for (snapshot, piece, data) in [
         (1, 0, "a"),
         (1, 1, "b"),
@@ -750,6 +768,8 @@ where
     );
 }
 
+/// Checks that `Seal` replaces the snapshot record only in the current term, and only if the
+/// previous record is the expected one.
 async fn check_seal<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
@@ -798,11 +818,14 @@ where
     );
 }
 
+/// Checks that `Clean` deletes old blocks and the chunks of earlier snapshots, in bounded steps,
+/// and keeps everything else.
 async fn check_clean<A, R>(log: &TestLog<'_, A>)
 where
     A: Fn(String, Request) -> R,
     R: Future<Output = StoreResult<Reply>>,
 {
+    // Store 30 blocks, a large old snapshot (1), the current one (2) and an unfinished one (3).
     let term = log.take_ownership("a").await;
     for number in 0..30 {
         assert!(log.append(term, number, &[number as u8]).await);
@@ -834,6 +857,7 @@ where
     );
     assert!(log.get_chunk(1, 149).await.is_some());
 
+    // Keep snapshot 2 and the blocks from number 20 on.
     let requests = log.clean_completely(term, 2, 20).await;
     assert!(
         requests > Some(1),

@@ -168,6 +168,8 @@ impl fmt::Display for Address {
 }
 
 impl EtcdAddress {
+    /// Parses an etcd address after its scheme: `[USER@]HOST[,HOST...][/PREFIX][?PARAMETERS]`.
+    /// `tls` is set for `etcds://`.
     fn parse(rest: &str, tls: bool) -> Result<Self, AddressError> {
         const SUPPORTED_PARAMETERS: &str = "ca, cert and key";
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -245,6 +247,8 @@ impl fmt::Display for EtcdAddress {
 }
 
 impl PostgresAddress {
+    /// Parses a PostgreSQL address after its scheme. The schema and the TLS parameters are handled
+    /// here, and everything else by the driver.
     fn parse(rest: &str) -> Result<Self, AddressError> {
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
 
@@ -284,29 +288,8 @@ impl PostgresAddress {
             config.application_name("diwan");
         }
 
-        let default_check = match ca {
-            Some(_) => SslCheck::Authority,
-            None => SslCheck::Nothing,
-        };
-        let mode = sslmode.as_deref().unwrap_or("prefer");
-        let (ssl_mode, check) = match mode {
-            "disable" => (SslMode::Disable, SslCheck::Nothing),
-            "prefer" => (SslMode::Prefer, default_check),
-            "require" => (SslMode::Require, default_check),
-            "verify-ca" => (SslMode::Require, SslCheck::Authority),
-            "verify-full" => (SslMode::Require, SslCheck::Host),
-            other => {
-                const MODES: &str = "one of disable, prefer, require, verify-ca, verify-full";
-                return Err(AddressError::Value("sslmode", other.to_owned(), MODES));
-            }
-        };
-
-        if check != SslCheck::Nothing && ca.is_none() {
-            return Err(AddressError::NoAuthority(
-                "sslmode=verify-ca or verify-full",
-                "sslrootcert",
-            ));
-        }
+        let (ssl_mode, check) =
+            parse_ssl_mode(sslmode.as_deref().unwrap_or("prefer"), ca.is_some())?;
 
         let identity = require_both_or_neither(cert, key, "sslcert", "sslkey")?;
         if ssl_mode == SslMode::Disable && (ca.is_some() || identity.is_some()) {
@@ -335,6 +318,35 @@ impl PostgresAddress {
             (_, SslCheck::Host) => "verify-full",
         }
     }
+}
+
+/// Translates libpq's `sslmode` to the driver's mode and the check of the server's certificate.
+/// With a CA, the modes that allow TLS verify at least the issuer.
+fn parse_ssl_mode(mode: &str, has_ca: bool) -> Result<(SslMode, SslCheck), AddressError> {
+    let default_check = if has_ca {
+        SslCheck::Authority
+    } else {
+        SslCheck::Nothing
+    };
+    let (ssl_mode, check) = match mode {
+        "disable" => (SslMode::Disable, SslCheck::Nothing),
+        "prefer" => (SslMode::Prefer, default_check),
+        "require" => (SslMode::Require, default_check),
+        "verify-ca" => (SslMode::Require, SslCheck::Authority),
+        "verify-full" => (SslMode::Require, SslCheck::Host),
+        other => {
+            const MODES: &str = "one of disable, prefer, require, verify-ca, verify-full";
+            return Err(AddressError::Value("sslmode", other.to_owned(), MODES));
+        }
+    };
+
+    if check != SslCheck::Nothing && !has_ca {
+        return Err(AddressError::NoAuthority(
+            "sslmode=verify-ca or verify-full",
+            "sslrootcert",
+        ));
+    }
+    Ok((ssl_mode, check))
 }
 
 impl fmt::Display for PostgresAddress {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use diwan_storage_external_protocol::{
-    Config, Failure, Leadership, Log, Outcome, Position, Rejection, Reply, Request, Snapshot,
+    Block, Config, Failure, Leadership, Log, Outcome, Position, Rejection, Reply, Request, Snapshot,
     Status, Step, VALUE_BYTES_MAX,
 };
 use diwan_storage_log::provider::{
@@ -149,14 +149,7 @@ impl Host {
         for (log_number, log) in (0_u64..).zip(logs) {
             client.open(&log.name).await?;
 
-            let mut config = Config::new(&log.name, &options.node, options.seed ^ log_number << 48);
-            config.lease = options.lease;
-            config.poll = options.lease / 12;
-            let rank = preceding_nodes(&log.name, &options.node, &options.members).count();
-            config.wait_max = TAKEOVER_DELAY_PER_RANK * u32::try_from(rank).unwrap_or(0);
-            config.lease_reads = options.lease_reads;
-            config.snapshot_log_bytes = options.snapshot_log_bytes;
-            config.snapshot_bytes_max = options.snapshot_bytes_max;
+            let config = options.log_config(&log.name, log_number);
 
             let replica = Rc::new(HostedLog {
                 name: log.name,
@@ -252,6 +245,23 @@ impl Host {
             log.stopped.set(true);
             log.wake.notify_one();
         }
+    }
+}
+
+impl Options {
+    /// Returns the protocol settings of one log. `log_number` gives each log its own seed.
+    fn log_config(&self, log: &str, log_number: u64) -> Config {
+        let mut config = Config::new(log, &self.node, self.seed ^ log_number << 48);
+        config.lease = self.lease;
+        config.poll = self.lease / 12;
+        config.lease_reads = self.lease_reads;
+        config.snapshot_log_bytes = self.snapshot_log_bytes;
+        config.snapshot_bytes_max = self.snapshot_bytes_max;
+
+        // The nodes try to take over in the log's order of preference.
+        let rank = preceding_nodes(log, &self.node, &self.members).count();
+        config.wait_max = TAKEOVER_DELAY_PER_RANK * u32::try_from(rank).unwrap_or(0);
+        config
     }
 }
 
@@ -498,6 +508,8 @@ impl HostedLog {
         self.wake.notify_one();
     }
 
+    /// Performs one step of the log protocol. Callbacks of proposals and reads are added to
+    /// `callbacks`, to be run when `inner` is no longer borrowed.
     fn perform_step(
         self: &Rc<Self>,
         inner: &mut HostedState,
@@ -505,37 +517,7 @@ impl HostedLog {
         callbacks: &mut Vec<Box<dyn FnOnce()>>,
     ) -> Result<(), String> {
         match step {
-            Step::Apply { block, tickets } => {
-                let entries: Vec<Entry<'_>> = (block.first..)
-                    .zip(&block.commands)
-                    .map(|(index, data)| Entry {
-                        index,
-                        epoch: block.term,
-                        data,
-                    })
-                    .collect();
-
-                let bytes: usize = block.commands.iter().map(Bytes::len).sum();
-                let applied = &mut inner.counts.applied;
-                applied.0 += 1;
-                applied.1 += entries.len() as u64;
-                applied.2 += bytes as u64;
-                inner.counts.largest = inner.counts.largest.max(bytes as u64);
-
-                let outcomes = inner.machine.apply(&entries);
-                let outcomes = outcomes.map_err(|error| error.to_string())?;
-                for ((ticket, index), outcomes) in
-                    tickets.into_iter().zip(block.first..).zip(outcomes)
-                {
-                    if let Some((_, callback)) = inner.proposals.remove(&ticket) {
-                        let result = outcomes.map(|response| Committed {
-                            index,
-                            answer: response,
-                        });
-                        callbacks.push(Box::new(move || callback(result)));
-                    }
-                }
-            }
+            Step::Apply { block, tickets } => inner.apply_block(&block, tickets, callbacks)?,
             Step::Restore { snapshot, pieces } => {
                 inner.loading = true;
                 let machine = inner.machine.lend();
@@ -656,6 +638,47 @@ impl HostedLog {
                 .snapshot_written(position, pieces);
             hosted.wake.notify_one();
         });
+    }
+}
+
+impl HostedState {
+    /// Applies the commands of a block, and queues the callbacks of those that this node proposed.
+    fn apply_block(
+        &mut self,
+        block: &Block,
+        tickets: Vec<u64>,
+        callbacks: &mut Vec<Box<dyn FnOnce()>>,
+    ) -> Result<(), String> {
+        let entries: Vec<Entry<'_>> = (block.first..)
+            .zip(&block.commands)
+            .map(|(index, data)| Entry {
+                index,
+                epoch: block.term,
+                data,
+            })
+            .collect();
+
+        let bytes: usize = block.commands.iter().map(Bytes::len).sum();
+        let (block_count, command_count, byte_count) = &mut self.counts.applied;
+        *block_count += 1;
+        *command_count += entries.len() as u64;
+        *byte_count += bytes as u64;
+        self.counts.largest = self.counts.largest.max(bytes as u64);
+
+        let outcomes = self
+            .machine
+            .apply(&entries)
+            .map_err(|error| error.to_string())?;
+        for ((ticket, index), outcome) in tickets.into_iter().zip(block.first..).zip(outcomes) {
+            if let Some((_, callback)) = self.proposals.remove(&ticket) {
+                let result = outcome.map(|response| Committed {
+                    index,
+                    answer: response,
+                });
+                callbacks.push(Box::new(move || callback(result)));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -41,7 +41,7 @@ impl Logs {
         tracing::info!(engine, "using an external log store");
 
         let (tasks, mut task_receiver) = mpsc::unbounded_channel::<HostTask>();
-        let (sender, receiver) = oneshot::channel();
+        let (started_sender, started_receiver) = oneshot::channel();
 
         node.run(move |node| {
             // Use weak references so that this task does not keep the node alive.
@@ -56,18 +56,18 @@ impl Logs {
 
                 let started = async {
                     let client = Client::connect(&address, timeout).await?;
-                    let failed = move |reason| {
+                    let fail_node = move |reason| {
                         if let Some(node) = node_to_fail.upgrade() {
                             node.fail(reason);
                         }
                     };
-                    Host::start(client, options, logs.collect(), failed).await
+                    Host::start(client, options, logs.collect(), fail_node).await
                 };
 
                 let host = match started.await {
                     Ok(host) => Rc::new(host),
                     Err(failure) => {
-                        let _ = sender.send(Err(failure));
+                        let _ = started_sender.send(Err(failure));
                         return;
                     }
                 };
@@ -76,15 +76,16 @@ impl Logs {
                     host.set_clock(node.clock());
                     host.logs().for_each(|(name, log)| node.host(name, log));
                 }
-                let _ = sender.send(Ok(()));
+                let _ = started_sender.send(Ok(()));
 
+                // The host stays on this thread, so the returned handle sends it tasks.
                 while let Some(task) = task_receiver.recv().await {
                     task(&host);
                 }
             });
         });
 
-        let started = receiver.await;
+        let started = started_receiver.await;
         started.unwrap_or_else(|_| Err(Failure::Unknown("the node has stopped".into())))?;
         Ok(Self { engine, tasks })
     }

@@ -27,6 +27,8 @@ const LAG_BLOCKS_MAX: u64 = 16;
 impl Logs {
     /// Starts serving progress queries and handing logs over to their preferred nodes.
     pub fn spread(&self, node: &NodeHandle, own_name: String, members: Vec<String>) {
+        // A progress query names a log. The response is the number of the next block that this node
+        // will apply.
         let logs = self.clone();
         node.serve(
             PROGRESS_CLASS,
@@ -41,6 +43,8 @@ impl Logs {
             }),
         );
 
+        // Periodically release each log that another node should lead, and pause so that it can
+        // take over.
         let logs = self.clone();
         let node = node.clone();
         tokio::spawn(async move {

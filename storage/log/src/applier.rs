@@ -206,6 +206,7 @@ impl Applier {
         let mut batch = CommandBatch::default();
         for (position, entry) in entries.iter().enumerate() {
             let Entry { index, epoch, data } = *entry;
+            // A plain log has no envelopes, so each entry is a command.
             let Some(envelope_state) = &mut self.envelope_state else {
                 batch.push(
                     position,
@@ -223,6 +224,7 @@ impl Applier {
 
             let envelope =
                 Envelope::read(data).map_err(|error| ApplyError::Envelope { index, error })?;
+            // The log's time never goes back, even if a new leader's clock is behind.
             envelope_state.time = envelope_state.time.max(envelope.time);
             let command = (index, epoch, envelope_state.time, envelope.data);
             let wall = envelope.wall_ms.map(|leader_ms| {
@@ -246,6 +248,8 @@ impl Applier {
                 Kind::Once(once) => match envelope_state.sessions.begin_command(&once, index) {
                     Ok(CommandStatus::Fresh) => batch.push(position, Some(once), wall, command),
                     Ok(CommandStatus::Answered(response)) => results[position] = Ok(response),
+                    // A retry whose first attempt is still in the batch. Apply that to get its
+                    // response.
                     Ok(CommandStatus::Pending) => {
                         self.apply_command_batch(&mut batch, &mut results)?;
                         results[position] = self.stored_response(&once, index);
@@ -274,6 +278,8 @@ impl Applier {
         }
     }
 
+    /// Passes the collected commands to the state machine, and empties the batch. Each response is
+    /// stored at its entry's position in `results`, and in its session if it has one.
     fn apply_command_batch(
         &mut self,
         batch: &mut CommandBatch,

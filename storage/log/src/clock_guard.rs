@@ -329,6 +329,8 @@ mod tests {
     #[test]
     fn a_single_node_holds_a_large_jump_for_an_hour() {
         for jump in [YEAR, -YEAR] {
+            // Each step reads the clock at a time in seconds, with an error in the wall clock. A
+            // jump of five hours is followed immediately.
             let mut guard = guard_with_peers(&[]);
             assert_eq!(
                 read_error_and_state(&mut guard, 0, 0),
@@ -343,6 +345,7 @@ mod tests {
                 (0, ClockState::Trusted)
             );
 
+            // A jump of a year is ignored. It is forgotten if the clock returns.
             assert_eq!(
                 read_error_and_state(&mut guard, 10, jump),
                 (0, held_state(3_600))
@@ -352,6 +355,7 @@ mod tests {
                 (0, ClockState::Trusted)
             );
 
+            // If it lasts for an hour, it is accepted.
             assert_eq!(
                 read_error_and_state(&mut guard, 30, jump),
                 (0, held_state(3_600))
@@ -375,6 +379,7 @@ mod tests {
                 (0, held_state(3_600))
             );
 
+            // Confirming a held jump accepts it immediately.
             assert!(guard.confirm(clocks_at(4_002, jump)));
             assert_eq!(
                 read_error_and_state(&mut guard, 4_003, jump),

@@ -242,6 +242,7 @@ impl Sessions {
         Ok(())
     }
 
+    /// Reads the sessions from a snapshot, and rejects one that exceeds the limits.
     pub(crate) fn read(input: &mut dyn Read) -> io::Result<Self> {
         let invalid =
             |message: &str| io::Error::new(io::ErrorKind::InvalidData, message.to_owned());
@@ -258,6 +259,8 @@ impl Sessions {
             for _ in 0..read_u32(input)? {
                 let sequence = read_u64(input)?;
                 let length = read_u32(input)? as usize;
+                // The buffer grows as data arrives, so a corrupt length cannot cause a large
+                // allocation.
                 let mut response = Vec::new();
                 input.take(length as u64).read_to_end(&mut response)?;
                 if response.len() != length {

@@ -109,6 +109,7 @@ fn any_log() -> impl Strategy<Value = Vec<Bytes>> {
     let step = (0..10u8, 0..4usize, 0..5_000u64, -1_000_000i64..1_000_000);
     prop::collection::vec(step, 1..200).prop_map(|steps| {
         let mut log = Vec::new();
+        // Each client has its sequence numbers, and a list of those that are not settled yet.
         let mut sessions: Vec<(Sequences, Vec<u64>)> = Vec::new();
         let mut clock = LeaderClock::begin(LogTime(0), 0);
         let mut monotonic = 0;
@@ -116,13 +117,13 @@ fn any_log() -> impl Strategy<Value = Vec<Bytes>> {
 
         for (action, client, wait, skew) in steps {
             monotonic += wait;
-            let time = |clock: &mut LeaderClock, offset: i64| {
+            let stamp = |clock: &mut LeaderClock, offset: i64| {
                 clock
                     .stamp(monotonic, (2_000_000 + monotonic as i64 + offset) as u64)
                     .time
             };
             let mut append =
-                |time, kind, data: &str| log.push(Envelope::write(time, kind, data.as_bytes()));
+                |stamp, kind, data: &str| log.push(Envelope::write(stamp, kind, data.as_bytes()));
             let session_count = sessions.len();
 
             match (action, sessions.get_mut(client)) {
@@ -132,37 +133,42 @@ fn any_log() -> impl Strategy<Value = Vec<Bytes>> {
                         LeaderClock::begin(LogTime(1_000_000 + skew as u64 % 1_000_000), monotonic);
                     offset = skew;
                 }
+                // Rarely, a client closes its session.
                 (1, Some((sequences, _))) if skew > 900_000 => {
                     let session = sequences.again(0).session;
-                    append(time(&mut clock, offset), Kind::Close(session), "");
+                    append(stamp(&mut clock, offset), Kind::Close(session), "");
                 }
-                (1..=3, Some((sequences, open))) => {
+                // A client sends a new command.
+                (1..=3, Some((sequences, unsettled))) => {
                     let once = sequences.begin();
-                    open.push(once.sequence);
+                    unsettled.push(once.sequence);
                     append(
-                        time(&mut clock, offset),
+                        stamp(&mut clock, offset),
                         Kind::Once(once),
                         &format!("{client}/{}", once.sequence),
                     );
                 }
-                (4..=6, Some((sequences, open))) if !open.is_empty() => {
-                    let sequence = open[wait as usize % open.len()];
+                // It retries an unsettled command.
+                (4..=6, Some((sequences, unsettled))) if !unsettled.is_empty() => {
+                    let sequence = unsettled[wait as usize % unsettled.len()];
                     let once = sequences.again(sequence);
                     append(
-                        time(&mut clock, offset),
+                        stamp(&mut clock, offset),
                         Kind::Once(once),
                         &format!("{client}/{sequence}"),
                     );
                 }
-                (7, Some((sequences, open))) if !open.is_empty() => {
-                    sequences.settle(open.remove(0));
+                // It settles its oldest command.
+                (7, Some((sequences, unsettled))) if !unsettled.is_empty() => {
+                    sequences.settle(unsettled.remove(0));
                 }
+                // A new client opens a session, whose ID is the entry's index.
                 (8, _) if session_count < 4 => {
-                    append(time(&mut clock, offset), Kind::Open, "");
+                    append(stamp(&mut clock, offset), Kind::Open, "");
                     let session = SessionId(log.len() as u64);
                     sessions.push((Sequences::new(session), Vec::new()));
                 }
-                _ => append(time(&mut clock, offset), Kind::Command, "plain"),
+                _ => append(stamp(&mut clock, offset), Kind::Command, "plain"),
             }
         }
 
@@ -175,42 +181,47 @@ proptest! {
     fn state_is_independent_of_batching_and_snapshot_restores(
         log in any_log(), cuts in prop::collection::vec((1..20usize, any::<bool>()), 1..60)
     ) {
-        let mut one = Replica::new();
-        let mut answers = Vec::new();
-        for (at, entry) in log.iter().enumerate() {
-            answers.extend(one.apply(std::slice::from_ref(entry), at).unwrap());
+        // The reference applies one entry at a time.
+        let mut reference = Replica::new();
+        let mut responses = Vec::new();
+        for (position, entry) in log.iter().enumerate() {
+            responses.extend(reference.apply(std::slice::from_ref(entry), position).unwrap());
         }
-        let mut other = Replica::new();
-        let mut at = 0;
+
+        // The other replica applies batches, and sometimes restarts from its own snapshot.
+        let mut batched = Replica::new();
+        let mut start = 0;
         for (length, restart) in cuts.iter().cycle().copied() {
-            let end = log.len().min(at + length);
-            prop_assert_eq!(&other.apply(&log[at..end], at).unwrap()[..], &answers[at..end]);
-            at = end;
+            let end = log.len().min(start + length);
+            prop_assert_eq!(&batched.apply(&log[start..end], start).unwrap()[..], &responses[start..end]);
+            start = end;
             if restart {
-                other = Replica::from_snapshot(&other.snapshot());
+                batched = Replica::from_snapshot(&batched.snapshot());
             }
-            if at == log.len() {
+            if start == log.len() {
                 break;
             }
         }
-        prop_assert_eq!(one.snapshot(), other.snapshot());
-        prop_assert_eq!(one.recorder.commands(), other.recorder.commands());
+        prop_assert_eq!(reference.snapshot(), batched.snapshot());
+        prop_assert_eq!(reference.recorder.commands(), batched.recorder.commands());
 
-        // Each command was applied once, and all of its attempts got the same response or an error.
-        let pages = one.recorder.commands();
-        let mut named: Vec<_> = pages.iter().filter(|page| page.1 != "plain").collect();
-        let all = named.len();
-        named.sort_unstable_by_key(|page| page.1.clone());
-        named.dedup_by_key(|page| page.1.clone());
-        prop_assert_eq!(named.len(), all, "a command was applied twice");
-        for (entry, answer) in log.iter().zip(&answers) {
+        // Each session command was applied once.
+        let applied = reference.recorder.commands();
+        let mut session_commands: Vec<_> = applied.iter().filter(|(_, data)| data != "plain").collect();
+        let count = session_commands.len();
+        session_commands.sort_unstable_by_key(|(_, data)| data.clone());
+        session_commands.dedup_by_key(|(_, data)| data.clone());
+        prop_assert_eq!(session_commands.len(), count, "a command was applied twice");
+
+        // All of its attempts got the same response, which is its position, or an error.
+        for (entry, response) in log.iter().zip(&responses) {
             let envelope = Envelope::read(entry).unwrap();
-            if let (Kind::Once(_), Ok(answer)) = (envelope.kind, answer) {
-                let page: usize = std::str::from_utf8(answer).unwrap().parse().unwrap();
-                prop_assert_eq!(&pages[page - 1].1, &envelope.data);
+            if let (Kind::Once(_), Ok(response)) = (envelope.kind, response) {
+                let position: usize = std::str::from_utf8(response).unwrap().parse().unwrap();
+                prop_assert_eq!(&applied[position - 1].1, &envelope.data);
             }
         }
-        prop_assert!(pages.is_sorted_by_key(|page| page.0), "time went back");
+        prop_assert!(applied.is_sorted_by_key(|(time, _)| *time), "time went back");
     }
 }
 
@@ -331,6 +342,7 @@ fn log_version_only_rises_and_stops_an_older_binary() {
         Ok(results.into_iter().map(Result::unwrap).collect())
     };
 
+    // The machine responds to a command with the log's version. The attempt to lower it is ignored.
     let raised = [
         Kind::Command,
         Kind::Version(3),
@@ -342,12 +354,14 @@ fn log_version_only_rises_and_stops_an_older_binary() {
     let responses = apply(&mut newest, &raised).unwrap();
     assert_eq!(responses, ["1", "", "3", "", "3"]);
 
+    // A snapshot carries the version.
     let mut snapshot = Vec::new();
     newest.snapshot()(&mut snapshot).unwrap();
     let mut other = applier_for(3);
     other.restore(&mut &snapshot[..]).unwrap();
     assert_eq!(apply(&mut other, &[Kind::Command]).unwrap(), ["3"]);
 
+    // A binary that supports only version 2 rejects both the log and the snapshot.
     let mut old = applier_for(2);
     let too_new = ApplyError::Version { log: 3, program: 2 };
     assert_eq!(apply(&mut old, &raised).unwrap_err(), too_new);
@@ -355,6 +369,7 @@ fn log_version_only_rises_and_stops_an_older_binary() {
     assert_eq!(error.kind(), io::ErrorKind::Unsupported);
     assert_eq!(error.to_string(), too_new.to_string());
 
+    // A snapshot with the older header, which has no version, means version 1.
     let unversioned = [b"DiwanLg1", &snapshot[12..]].concat();
     other = applier_for(3);
     other.restore(&mut &unversioned[..]).unwrap();

@@ -72,7 +72,7 @@ impl Raft {
     /// progress or `target` is invalid.
     pub fn change_members(&mut self, target: Configuration) -> Result<(), ChangeError> {
         self.wake();
-        let knows_commit = self.has_committed_own_term();
+        let has_committed = self.has_committed_own_term();
         let current = self.configuration().clone();
         let now = self.now;
 
@@ -81,34 +81,11 @@ impl Raft {
         };
         // Allow one change at a time, and only after this leader has committed an entry. An
         // uncommitted configuration from an earlier term could otherwise form a separate quorum.
-        if leader.change.is_some() || current.is_joint() || !knows_commit {
+        if leader.change.is_some() || current.is_joint() || !has_committed {
             return Err(ChangeError::Busy);
         }
 
-        if target.is_empty() {
-            return Err(ChangeError::Invalid("the configuration has no voter"));
-        }
-
-        let has_duplicate = |peers: &[PeerId]| {
-            peers
-                .iter()
-                .enumerate()
-                .any(|(index, peer)| peers[..index].contains(peer))
-        };
-        if has_duplicate(&target.peers) || has_duplicate(&target.learners) {
-            return Err(ChangeError::Invalid(
-                "the configuration lists a member twice",
-            ));
-        }
-        if target
-            .peers
-            .iter()
-            .any(|peer| target.learners.contains(peer))
-        {
-            return Err(ChangeError::Invalid(
-                "a member cannot be both a voter and a learner",
-            ));
-        }
+        validate_target(&target)?;
 
         let target = target.stable();
         if target == current {
@@ -117,6 +94,7 @@ impl Raft {
         }
 
         self.counters.changes += 1;
+        // New voters must catch up before the joint configuration is proposed.
         let new_voters = target
             .peers
             .iter()
@@ -276,4 +254,33 @@ impl Raft {
             _ => {}
         }
     }
+}
+
+/// Checks that a requested configuration has a voter and lists each member once.
+fn validate_target(target: &Configuration) -> Result<(), ChangeError> {
+    if target.is_empty() {
+        return Err(ChangeError::Invalid("the configuration has no voter"));
+    }
+
+    let has_duplicate = |peers: &[PeerId]| {
+        peers
+            .iter()
+            .enumerate()
+            .any(|(index, peer)| peers[..index].contains(peer))
+    };
+    if has_duplicate(&target.peers) || has_duplicate(&target.learners) {
+        return Err(ChangeError::Invalid(
+            "the configuration lists a member twice",
+        ));
+    }
+    if target
+        .peers
+        .iter()
+        .any(|peer| target.learners.contains(peer))
+    {
+        return Err(ChangeError::Invalid(
+            "a member cannot be both a voter and a learner",
+        ));
+    }
+    Ok(())
 }

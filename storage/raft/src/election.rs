@@ -191,6 +191,7 @@ impl Raft {
                     .is_some_and(|contact| self.now.since(contact) < self.config.election_timeout))
     }
 
+    /// Grants or rejects a vote or a pre-vote. A pre-vote changes neither the term nor the vote.
     pub(crate) fn on_vote_request(
         &mut self,
         from: &PeerId,
@@ -206,6 +207,7 @@ impl Raft {
             Ok(())
         };
 
+        // A member that may have lost its disk must not vote in a group that already has a log.
         if self.is_blank() && request.last.index > 0 {
             let _ = respond(self, false);
             return Err(StepError::Blank(from.clone()));
@@ -234,6 +236,8 @@ impl Raft {
                 return Err(StepError::NotMember(from.clone()));
             }
 
+            // A member that still has a leader rejects, so a rejoining node cannot disrupt the
+            // group.
             let granted = !self.has_live_leader()
                 && self.now >= self.abstain_until
                 && request.term >= term

@@ -111,6 +111,8 @@ impl Raft {
         Ok(true)
     }
 
+    /// Handles entries, a probe or a heartbeat from a leader. If this log does not contain the
+    /// preceding entry, the rejection has a hint at which the leader can continue probing.
     pub(crate) fn on_append_request(
         &mut self,
         from: &PeerId,
@@ -144,7 +146,7 @@ impl Raft {
             return Ok(());
         }
 
-        let matched = request.prev.index + request.entries.len() as u64;
+        let match_index = request.prev.index + request.entries.len() as u64;
         let compacted = self.log.compacted().index;
         // Entries before the start of this log are committed, so they match the leader's.
         if request.prev.index >= compacted && !self.log.contains_id(request.prev) {
@@ -162,7 +164,8 @@ impl Raft {
             return Ok(());
         }
 
-        if self.disk.full && !request.entries.is_empty() && matched > self.stable() {
+        // With a full disk, accept only entries that are already durable.
+        if self.disk.full && !request.entries.is_empty() && match_index > self.stable() {
             self.out
                 .respond_with_error(from, token, ErrorCode::Busy, DISK_FULL_MESSAGE);
             return Ok(());
@@ -178,7 +181,7 @@ impl Raft {
         let commit_limit = if crate::bug!(self, CommitBeyondMatch) {
             request.committed
         } else {
-            request.committed.min(matched)
+            request.committed.min(match_index)
         };
         self.commit_allowed = self.commit_allowed.max(commit_limit);
         self.advance_follower_commit();
@@ -194,7 +197,7 @@ impl Raft {
 
         // The leader counts a success towards the quorum, so it must wait until the entries are
         // durable.
-        self.acknowledge_when_stable(matched, from, token, Body::AppendResponse(response));
+        self.acknowledge_when_stable(match_index, from, token, Body::AppendResponse(response));
         Ok(())
     }
 
@@ -248,6 +251,8 @@ impl Raft {
         Ok(())
     }
 
+    /// Handles a leader's offer of a snapshot. If the snapshot is needed, this asks the host to
+    /// fetch it, and the response is sent when that has finished.
     pub(crate) fn on_install_request(
         &mut self,
         from: &PeerId,

@@ -168,12 +168,16 @@ impl SimulatedMember {
         }
     }
 
+    /// Performs the action that the next input byte selects. The API calls may fail, but must not
+    /// panic.
     fn run_step(&mut self, input: &mut FuzzInput<'_>) {
         match input.next_byte() % 16 {
             0 => {
                 self.now = self.now + Duration::from_millis(input.next_number().min(3000) * 50);
                 self.raft.advance(self.now);
             }
+
+            // Messages from other members.
             1 => {
                 let request = VoteRequest {
                     term: input.next_term(&self.raft),
@@ -209,6 +213,8 @@ impl SimulatedMember {
                 self.deliver_request(input, body);
             }
             6 | 7 => self.deliver_response(input),
+
+            // Calls of the application.
             8 => {
                 let _ = self
                     .raft
@@ -226,6 +232,8 @@ impl SimulatedMember {
                 let keep = input.next_number();
                 self.raft.compact(index, keep);
             }
+
+            // Events of the host and its disk.
             13 => self.finish_fetch(input.next_byte() & 3 != 0),
             14 => match input.next_byte() {
                 0 => self.raft.hand_over(),
@@ -292,13 +300,14 @@ impl SimulatedMember {
 
     /// Delivers a response, usually to a request that the member has sent.
     fn deliver_response(&mut self, input: &mut FuzzInput<'_>) {
-        let distance = usize::from(input.next_byte() % 8);
-        let Some(position) = self.sent.len().checked_sub(1 + distance) else {
+        let age = usize::from(input.next_byte() % 8);
+        let Some(position) = self.sent.len().checked_sub(1 + age) else {
             return;
         };
 
         let sent = self.sent[position].clone();
-        let flag = input.next_byte() & 7 != 0;
+        // Seven in eight responses are positive, so that the member makes progress.
+        let is_positive = input.next_byte() & 7 != 0;
         let term = input.next_term(&self.raft);
         let index = input.next_number();
 
@@ -311,25 +320,25 @@ impl SimulatedMember {
             _ => match sent.body {
                 Body::VoteRequest(_) => Body::VoteResponse {
                     term,
-                    granted: flag,
+                    granted: is_positive,
                 },
                 Body::AppendRequest(_) => Body::AppendResponse(AppendResponse {
                     term,
-                    success: flag,
+                    success: is_positive,
                     last_index: (index != 0).then_some(index),
-                    quiesced: flag,
+                    quiesced: is_positive,
                 }),
                 Body::InstallRequest(_) => Body::InstallResponse {
                     term,
-                    success: flag,
+                    success: is_positive,
                 },
                 Body::TimeoutNowRequest { .. } => Body::TimeoutNowResponse {
                     term,
-                    success: flag,
+                    success: is_positive,
                 },
                 _ => Body::ReadIndexResponse {
                     index,
-                    success: flag,
+                    success: is_positive,
                 },
             },
         };
@@ -355,6 +364,8 @@ impl SimulatedMember {
         }
     }
 
+    /// Acts as the member's host: handles its output until there is none, and checks that committed
+    /// entries never change.
     fn process_ready(&mut self) {
         // Each round must reduce the pending work. The bound detects a member that never becomes
         // idle.
@@ -364,6 +375,7 @@ impl SimulatedMember {
                 return;
             }
 
+            // Keep the latest requests, so that the input can respond to them.
             self.sent.extend(ready.messages);
             while self.sent.len() > 64 {
                 self.sent.pop_front();

@@ -99,6 +99,7 @@ impl Raft {
         token: Token,
         body: Body,
     ) -> Result<(), StepError> {
+        // A member without an identity of its own has nothing to compare the sender's with.
         let sender = sender.filter(|_| self.identity().is_some());
         self.observe_identity(from, sender);
 
@@ -122,6 +123,7 @@ impl Raft {
             return Ok(());
         }
 
+        // The leader records the identity that each follower has acknowledged with.
         if let (Body::AppendResponse(response), Some(leader)) = (&body, &mut self.leader)
             && response.success
             && response.term == self.hard_state.term

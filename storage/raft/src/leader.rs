@@ -135,12 +135,14 @@ impl LeaderState {
 }
 
 impl Raft {
+    /// Takes over as the leader after winning an election, and appends the first entry of the term.
     pub(crate) fn become_leader(&mut self) {
         let term = self.hard_state.term;
         self.role = Role::Leader;
         self.end_recovery();
         self.create_provisional_identity();
 
+        // A manual reset of the membership may have left a command that records it in the log.
         if let Some(marker) = self.reset_marker.take() {
             self.append(Payload::Data(marker));
         }
@@ -171,6 +173,7 @@ impl Raft {
             id.term == term,
             "a leader's first entry must have its own term"
         );
+        // Finish a membership change that the previous leader has left in its joint stage.
         if let Some(leader) = &mut self.leader {
             leader.change = joint.map(|joint| MembershipChange::inherited(id.index, &joint));
         }
@@ -271,6 +274,8 @@ impl Raft {
         }
     }
 
+    /// Handles the leader's timers: request timeouts, heartbeats, the deadline of a transfer, and
+    /// the check that a majority still responds.
     pub(crate) fn advance_leader(&mut self) {
         let now = self.now;
         let configuration = self.log.configuration().clone();
@@ -299,7 +304,7 @@ impl Raft {
 
         // A leader that cannot hear a majority steps down. Otherwise its heartbeats could keep the
         // followers from electing a working leader.
-        let majority_heard_at = configuration.majority_value(|peer| {
+        let majority_responded_at = configuration.majority_value(|peer| {
             if *peer == own_id {
                 now
             } else {
@@ -311,9 +316,10 @@ impl Raft {
 
         self.advance_change();
         self.transfer_if_disk_full();
-        self.step_down_without_majority(majority_heard_at.unwrap_or(now));
+        self.step_down_without_majority(majority_responded_at.unwrap_or(now));
     }
 
+    /// Updates a follower's progress from its response to an append request or a heartbeat.
     pub(crate) fn on_append_response(
         &mut self,
         from: &PeerId,
@@ -400,6 +406,7 @@ impl Raft {
             return;
         };
 
+        // This seeded bug takes the middle voter's index without sorting.
         if bug!(self, CommitWithoutQuorum) {
             let peers = &self.log.configuration().peers;
             let peer = &peers[(peers.len() - 1) / 2];
@@ -435,6 +442,8 @@ impl Raft {
             leader.uncommitted_bytes -= weight;
         }
 
+        // The leader is reported only once its first entry, and with it every earlier one, is
+        // committed.
         if !leader.has_reported_leading && majority_index >= leader.first_index {
             leader.has_reported_leading = true;
             self.out.events.push(Event::Leading {

@@ -129,7 +129,10 @@ impl Progress {
         }
     }
 
+    /// Sends the next append request. Returns false if that has to wait for a snapshot, or for
+    /// entries to be read from disk.
     fn send_next(&mut self, view: &View<'_>, out: &mut Outbox) -> bool {
+        // The entries that the follower needs have been compacted.
         let Some(prev_term) = view.log.term_at(self.next - 1) else {
             self.state = ReplicationState::Snapshot;
             self.forget_inflight();
@@ -147,6 +150,7 @@ impl Progress {
                 config.message_bytes_max,
             );
 
+            // The entries are no longer in memory.
             let Some(entries) = cached else {
                 let high = view
                     .stable
@@ -170,6 +174,8 @@ impl Progress {
         true
     }
 
+    /// Sends `entries`, which start at the follower's next index, and records the request as in
+    /// flight.
     fn send_append_request(
         &mut self,
         view: &View<'_>,
@@ -203,9 +209,11 @@ impl Progress {
             sent_at: view.now,
         });
         self.inflight_bytes += bytes;
+        // The follower can commit only as far as this request shows its log to match.
         self.commit_sent = self.commit_sent.max(view.commit.min(prev.index + count));
         self.commit_notice_due = Time::NEVER;
 
+        // While replicating, requests are pipelined. A probe waits for its response.
         if self.state == ReplicationState::Replicate {
             self.next += count;
         }

@@ -16,7 +16,9 @@ use crate::message::{Body, ErrorCode, Outgoing, SnapshotMeta, Token};
 use crate::peer::PeerId;
 use crate::quiesce::Quiescence;
 use crate::read::PendingReads;
-use crate::ready::{Event, Fetch, HardState, Purpose, ReadBack, ReadReady, Ready, StepError};
+use crate::ready::{
+    Event, Fetch, HardState, Purpose, ReadBack, ReadReady, Ready, StepError, Write,
+};
 use crate::status::Counters;
 use crate::time::{Random, Time};
 use crate::{bug, invariant};
@@ -309,6 +311,7 @@ impl Raft {
         self.step_identified(from, None, token, body)
     }
 
+    /// Passes a message to its handler, and counts it if it is rejected.
     pub(crate) fn dispatch(
         &mut self,
         from: &PeerId,
@@ -451,6 +454,33 @@ impl Raft {
     pub fn ready(&mut self) -> Ready {
         self.replicate_to_followers();
         let write = self.take_write();
+        let messages = self.take_sendable_messages(write.as_ref());
+
+        // A snapshot must not reach the disk before the identity and the recovery mark do.
+        let is_durable = self.disk.hard_state_durable >= self.disk.hard_state_sequence;
+        let fetch = self.out.fetch.take_if(|_| is_durable);
+
+        let apply = self.take_committed_entries();
+        self.log.evict(
+            self.disk.stable.min(self.apply.applied),
+            self.config.cache_bytes_max,
+        );
+
+        Ready {
+            write,
+            messages,
+            apply,
+            reads: std::mem::take(&mut self.out.reads),
+            read_back: std::mem::take(&mut self.out.read_back),
+            offers: std::mem::take(&mut self.out.offers),
+            fetch,
+            events: std::mem::take(&mut self.out.events),
+        }
+    }
+
+    /// Takes the messages that may be sent now. The others are held until the hard state or `write`
+    /// is durable.
+    fn take_sendable_messages(&mut self, write: Option<&Write>) -> Vec<Outgoing> {
         let mut messages = std::mem::take(&mut self.out.messages);
 
         // Hold back messages until the term and vote are durable. Otherwise a restart could make
@@ -479,7 +509,7 @@ impl Raft {
         }
 
         let after_write = std::mem::take(&mut self.disk.after_write);
-        match &write {
+        match write {
             Some(write) => self.disk.awaiting_write.extend(
                 after_write
                     .into_iter()
@@ -487,29 +517,11 @@ impl Raft {
             ),
             None => messages.extend(after_write),
         }
-
-        // A snapshot must not reach the disk before the identity and the recovery mark do.
-        let is_durable = self.disk.hard_state_durable >= self.disk.hard_state_sequence;
-        let fetch = self.out.fetch.take_if(|_| is_durable);
-
-        let apply = self.take_committed_entries();
-        self.log.evict(
-            self.disk.stable.min(self.apply.applied),
-            self.config.cache_bytes_max,
-        );
-
-        Ready {
-            write,
-            messages,
-            apply,
-            reads: std::mem::take(&mut self.out.reads),
-            read_back: std::mem::take(&mut self.out.read_back),
-            offers: std::mem::take(&mut self.out.offers),
-            fetch,
-            events: std::mem::take(&mut self.out.events),
-        }
+        messages
     }
 
+    /// Returns the next batch of committed entries to apply. Entries that are no longer in memory
+    /// are requested from disk first.
     fn take_committed_entries(&mut self) -> Vec<Entry> {
         if self.apply.paused {
             return Vec::new();
@@ -517,12 +529,11 @@ impl Raft {
 
         let low = self.apply.delivered + 1;
         let high = self.commit.min(self.log.last_index());
+        // Entries that were read from disk come first. A new batch starts only after the previous
+        // one has been applied.
         let mut entries = std::mem::take(&mut self.apply.entries);
-        if entries.is_empty()
-            && low <= high
-            && self.apply.applied == self.apply.delivered
-            && !self.apply.is_reading_back
-        {
+        let is_idle = self.apply.applied == self.apply.delivered && !self.apply.is_reading_back;
+        if entries.is_empty() && low <= high && is_idle {
             match self
                 .log
                 .cached_entries(low, high, usize::MAX, self.config.apply_bytes_max)

@@ -153,14 +153,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         diwan_storage_runtime::start(NodeOptions::new(arguments.id, arguments.data), vec![group])?;
 
     let listener = TcpListener::bind(("127.0.0.1", arguments.http)).await?;
-    let [adding, opening, once, reading] = std::array::from_fn(|_| node.clone());
+    // Each route owns a handle of the node.
+    let [add_node, open_node, session_node, read_node] = std::array::from_fn(|_| node.clone());
 
     let router = Router::new()
         .route(
             "/add/{delta}",
-            post(move |Path(delta): Path<i64>| handle_add(adding, None, delta)),
+            post(move |Path(delta): Path<i64>| handle_add(add_node, None, delta)),
         )
-        .route("/sessions", post(move || handle_open_session(opening)))
+        .route("/sessions", post(move || handle_open_session(open_node)))
         .route(
             "/sessions/{session}/{sequence}/add/{delta}",
             post(
@@ -173,11 +174,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                         sequence,
                         settled,
                     };
-                    handle_add(once, Some(numbered), delta)
+                    handle_add(session_node, Some(numbered), delta)
                 },
             ),
         )
-        .route("/", get(move || handle_read(reading, counter)));
+        .route("/", get(move || handle_read(read_node, counter)));
 
     tokio::select! {
         served = async { axum::serve(listener, router).await } => served?,

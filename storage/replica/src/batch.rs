@@ -113,6 +113,7 @@ pub fn read_items(batch: &[u8]) -> impl Iterator<Item = Result<BatchItem, BatchE
     })
 }
 
+/// Decodes the item at `offset`, and advances `offset` past it.
 fn decode_item(batch: &[u8], offset: &mut usize) -> Result<BatchItem, BatchError> {
     let start = *offset;
     let truncated = BatchError::Truncated { offset: start };

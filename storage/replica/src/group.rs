@@ -249,6 +249,7 @@ impl Group {
             .map(|entry| self.match_proposal(entry))
             .collect();
 
+        // A read waits until the entry at its index has been applied.
         for read in ready.reads {
             match read.index {
                 Ok(index) if index > self.raft.applied_index() => {

@@ -132,6 +132,8 @@ impl WriteQueue {
     ) -> Result<(), Error> {
         self.drop_entries_superseded_by_reset();
 
+        // A write is stored whole if it is small and no earlier write of its group is waiting. Of
+        // any other write, only the hard state and the compaction are stored.
         let mut waiting = BTreeMap::<GroupId, WaitingWrites>::new();
         let mut written_whole = Vec::new();
         self.batch.clear();
@@ -173,6 +175,7 @@ impl WriteQueue {
         }
         flushed.bytes += bytes;
 
+        // Keep in the queue only what has not been written.
         for ((group, mut write), written_whole) in std::mem::take(&mut self.pending)
             .into_iter()
             .zip(written_whole)

@@ -143,7 +143,32 @@ pub fn build_start_state<F: File>(
         .collect();
 
     // Skip entries that the snapshot covers, because it has its own configuration.
-    let mut next_index = compacted.index.max(snapshot_index) + 1;
+    let first = compacted.index.max(snapshot_index) + 1;
+    configurations.extend(read_configurations(reader, group, first, last)?);
+
+    configurations.sort_by_key(|(index, _)| *index);
+    let log = LogState {
+        compacted,
+        last,
+        terms: recovered.terms.clone(),
+        configurations,
+    };
+    Ok(Start {
+        hard_state,
+        log,
+        snapshot,
+    })
+}
+
+/// Scans the entries from `first` to `last`, and returns each configuration with its index.
+fn read_configurations<F: File>(
+    reader: &Reader<F>,
+    group: GroupId,
+    first: u64,
+    last: u64,
+) -> Result<Vec<(u64, Configuration)>, StoreError> {
+    let mut configurations = Vec::new();
+    let mut next_index = first;
     while next_index <= last {
         let entries = reader.read(group, next_index..last + 1, SCAN_BYTES)?;
         let Some(end) = entries.last().map(|entry| entry.index) else {
@@ -165,17 +190,5 @@ pub fn build_start_state<F: File>(
 
         next_index = end + 1;
     }
-
-    configurations.sort_by_key(|(index, _)| *index);
-    let log = LogState {
-        compacted,
-        last,
-        terms: recovered.terms.clone(),
-        configurations,
-    };
-    Ok(Start {
-        hard_state,
-        log,
-        snapshot,
-    })
+    Ok(configurations)
 }

@@ -225,6 +225,7 @@ pub fn add_checksums(message: &mut Message) {
 /// Fails if the message is malformed or is not a Raft request.
 pub fn decode_request(mut message: Message) -> Result<Request, WireError> {
     let sender = crate::identity::take(&mut message);
+    // Each arm yields the group, the sender's ID, the recipient's ID and the request.
     let (group, from, to, body) = match message {
         Message::RequestVoteRequest(vote) => {
             let last = LogId {
@@ -251,6 +252,7 @@ pub fn decode_request(mut message: Message) -> Result<Request, WireError> {
                 term: non_negative("prev_log_term", append.prev_log_term)?,
                 index: non_negative("prev_log_index", append.prev_log_index)?,
             };
+            // JRaft distinguishes a probe from a heartbeat by the presence of an empty data field.
             let heartbeat = append.entries.is_empty() && append.data.is_none();
             let body = AppendRequest {
                 term: non_negative("term", append.term)?,
@@ -480,6 +482,7 @@ pub fn decode_response(message: Message) -> Result<Body, WireError> {
         other => return Err(WireError::Unexpected(other.class())),
     };
 
+    // An error takes precedence over the other fields of a response.
     Ok(match error {
         Some(error) => Body::Error {
             code: ErrorCode::of(error.error_code),
@@ -551,6 +554,8 @@ pub fn entry_meta(entry: &Entry) -> EntryMeta {
     }
 }
 
+/// Decodes the entries that follow index `prev`. `data` is the concatenation of their payloads,
+/// whose lengths are in `metas`.
 fn decode_entries(
     prev: u64,
     metas: Vec<EntryMeta>,
@@ -571,15 +576,15 @@ fn decode_entries(
         let entry_bytes = data.split_to(length);
         // Always verify a checksum that is present. JRaft does so only if configured:
         // sofa-jraft:jraft-core/.../core/NodeImpl.java, handleAppendEntriesRequest.
-        if let Some(wanted) = meta.checksum {
+        if let Some(stored_checksum) = meta.checksum {
             let term = meta.term;
-            let found = jraft::entry_checksum(to_signed(index), &meta, &entry_bytes);
-            if wanted != found {
+            let computed_checksum = jraft::entry_checksum(to_signed(index), &meta, &entry_bytes);
+            if stored_checksum != computed_checksum {
                 return Err(WireError::Checksum {
                     index,
                     term,
-                    wanted,
-                    found,
+                    wanted: stored_checksum,
+                    found: computed_checksum,
                 });
             }
         }

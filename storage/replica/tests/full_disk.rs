@@ -72,6 +72,9 @@ impl GroupModel {
 
 /// Checks that writes reported as durable survive a crash, that no term is lost, and that all
 /// writes complete once there is space.
+///
+/// Returns the number of steps with a full disk, and of hard states that were written ahead of
+/// their entries.
 fn run_simulation(seed: u64) -> (u64, u64) {
     let mut random = Random::new(seed);
     let mut disk = SimDisk::new(seed);
@@ -82,6 +85,7 @@ fn run_simulation(seed: u64) -> (u64, u64) {
     let mut early_hard_states = 0;
 
     for step in 0..600 {
+        // Usually queue a write. Sometimes limit the disk's capacity, or lift the limit.
         match random.below(60) {
             0 => disk.set_capacity(Some(disk.used_bytes() + random.below(300_000))),
             1 => disk.set_capacity(None),
@@ -99,32 +103,7 @@ fn run_simulation(seed: u64) -> (u64, u64) {
             let (reopened, recovery) = Wal::open(disk.clone(), OPTIONS).unwrap();
             for (index, group) in groups.iter_mut().enumerate() {
                 let recovered = recovery.groups.get(&GroupId(index as u64));
-                let term = recovered
-                    .and_then(|state| state.hard_state.as_ref())
-                    .map_or(0, |state| state.term);
-                let last = recovered.map_or(0, |state| state.last.index);
-
-                let last_durable = group
-                    .writes
-                    .get(&group.durable_hard_state.max(group.durable));
-                let (durable_term, _) = last_durable.copied().unwrap_or_default();
-                assert!(
-                    term >= durable_term,
-                    "seed {seed}, step {step}: term {term} < {durable_term}"
-                );
-                assert!(
-                    last >= group.durable_last_index(),
-                    "seed {seed}, step {step}: {last}"
-                );
-
-                // The restarted group continues from the recovered state.
-                *group = GroupModel {
-                    term,
-                    last,
-                    compacted: recovered.map_or(0, |state| state.compacted.index),
-                    writes: [(0, (term, last))].into(),
-                    ..GroupModel::default()
-                };
+                *group = check_recovered_group(group, recovered, seed, step);
             }
 
             wal = reopened;
@@ -145,6 +124,7 @@ fn run_simulation(seed: u64) -> (u64, u64) {
         }
     }
 
+    // With enough space, every queued write completes.
     disk.set_capacity(None);
     for _ in 0..3 {
         wal.maintain(1 << 20).unwrap();
@@ -160,6 +140,41 @@ fn run_simulation(seed: u64) -> (u64, u64) {
         "seed {seed}"
     );
     (full_steps, early_hard_states)
+}
+
+/// Asserts that a group has recovered everything that was reported as durable. Returns the model
+/// from which the restarted group continues.
+fn check_recovered_group(
+    group: &GroupModel,
+    recovered: Option<&diwan_storage_wal::RecoveredGroup>,
+    seed: u64,
+    step: u32,
+) -> GroupModel {
+    let term = recovered
+        .and_then(|state| state.hard_state.as_ref())
+        .map_or(0, |state| state.term);
+    let last = recovered.map_or(0, |state| state.last.index);
+
+    let last_durable = group
+        .writes
+        .get(&group.durable_hard_state.max(group.durable));
+    let (durable_term, _) = last_durable.copied().unwrap_or_default();
+    assert!(
+        term >= durable_term,
+        "seed {seed}, step {step}: term {term} < {durable_term}"
+    );
+    assert!(
+        last >= group.durable_last_index(),
+        "seed {seed}, step {step}: {last}"
+    );
+
+    GroupModel {
+        term,
+        last,
+        compacted: recovered.map_or(0, |state| state.compacted.index),
+        writes: [(0, (term, last))].into(),
+        ..GroupModel::default()
+    }
 }
 
 #[test]

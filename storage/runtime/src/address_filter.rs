@@ -136,6 +136,7 @@ pub(crate) async fn refresh_address_filter(weak_node: Weak<Node>, filter: Rc<Add
         let has_rejected = filter.has_rejected.take();
         let mut tasks = JoinSet::new();
 
+        // Refresh periodically, and as soon as a connection has been rejected.
         if has_rejected || refreshed_at.is_none_or(|time| time.elapsed() >= REFRESH_INTERVAL) {
             refreshed_at = Some(Instant::now());
             let mut nodes = node.member_nodes();
@@ -151,6 +152,8 @@ pub(crate) async fn refresh_address_filter(weak_node: Weak<Node>, filter: Rc<Add
             filter.allowed.borrow_mut().clear();
 
             for member in nodes {
+                // The rejected peer may be a member that this node has not learned of yet, so ask
+                // the others for their lists.
                 if has_rejected && member != node_of(&node.id) {
                     let response = node.call(&member, MEMBERS_CLASS, &[], REQUEST_TIMEOUT);
                     let filter = filter.clone();

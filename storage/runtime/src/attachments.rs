@@ -147,20 +147,21 @@ impl Node {
         bytes: &mut u64,
     ) -> Result<(), FetchError> {
         let directory = transfer.directory.clone();
-        let mut local = self.run_file_io(move || list_sizes(&directory)).await??;
-        local.retain(|name, _| {
+        let mut local_sizes = self.run_file_io(move || list_sizes(&directory)).await??;
+        // A corrupt local file counts as missing.
+        local_sizes.retain(|name, _| {
             self.shared
                 .damage
                 .get(&attachment_path(&transfer.directory, name))
                 .is_none()
         });
 
-        let mut offered = self.download_attachment_list(&transfer).await?;
-        let mut missing: Vec<String> = offered.keys().cloned().collect();
-        missing.retain(|name| !local.contains_key(name));
+        let mut offered_sizes = self.download_attachment_list(&transfer).await?;
+        let mut missing: Vec<String> = offered_sizes.keys().cloned().collect();
+        missing.retain(|name| !local_sizes.contains_key(name));
 
         while let Some(name) = missing.pop() {
-            let Some(&size) = offered.get(&name) else {
+            let Some(&size) = offered_sizes.get(&name) else {
                 continue;
             };
             match self
@@ -170,12 +171,13 @@ impl Node {
                 Ok(()) => *bytes += size,
                 // The sender may have deleted or replaced the file since it was listed.
                 Err(error @ (FetchError::Refused { .. } | FetchError::Checksum { .. })) => {
-                    offered = self.download_attachment_list(&transfer).await?;
-                    if offered.get(&name) != Some(&size) {
+                    offered_sizes = self.download_attachment_list(&transfer).await?;
+                    if offered_sizes.get(&name) != Some(&size) {
                         missing.push(name);
                         continue;
                     }
 
+                    // The file is unchanged, so the sender's copy is unusable.
                     match self.download_from_other_members(&transfer, &name).await? {
                         DownloadOutcome::Complete => *bytes += size,
                         // Waiting would not bring the file back, and would leave all other data
@@ -220,6 +222,8 @@ impl Node {
         }
     }
 
+    /// Downloads one attachment to a temporary file, verifies its checksum, and moves it into
+    /// place.
     pub(crate) async fn download_attachment_file(
         self: &Rc<Self>,
         transfer: &AttachmentTransfer<'_>,
@@ -246,10 +250,10 @@ impl Node {
         let (checksum, _) = download.await?;
 
         // Any bytes that are followed by their own checksum have this checksum.
-        let intact = crc32c::crc32c(&0u32.to_le_bytes());
-        if checksum != intact {
+        let intact_checksum = crc32c::crc32c(&0u32.to_le_bytes());
+        if checksum != intact_checksum {
             tracing::error!(%from, name, "the member's copy of this file is corrupt");
-            let wanted = snapshot::format_checksum(intact);
+            let wanted = snapshot::format_checksum(intact_checksum);
             let found = snapshot::format_checksum(checksum);
             return Err(FetchError::Checksum { wanted, found });
         }

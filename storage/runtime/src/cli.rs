@@ -209,6 +209,8 @@ fn learners_response(old: &Configuration, new: &Configuration) -> Message {
     })
 }
 
+/// Validates one of JRaft's administrative requests. Executes it if that is possible immediately,
+/// and otherwise returns the membership change or snapshot to start.
 fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Rejection> {
     Ok(match message {
         Message::AddPeerRequest(request) => {
@@ -276,89 +278,20 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
         }
 
         Message::ResetPeerRequest(request) => {
-            let group_index = require_group_index(node, &request.group_id)?;
-            let peers = parse_peer_ids(&request.new_peers)?;
-            tracing::warn!(
-                group = request.group_id,
-                ?peers,
-                "membership was reset manually"
-            );
-
-            node.with_group(group_index, |hosted| {
-                let marker = (hosted.after_reset)(&hosted.name).map(|command| {
-                    // Without a time, the entry leaves the log's time unchanged.
-                    Envelope::write(LogTime(0), Kind::Command, &command)
-                });
-                let raft = hosted.group.raft_mut();
-                raft.reset_peers_with_marker(Configuration::of(peers), marker)
-            })?;
-
+            reset_peers(node, &request)?;
             CliAction::Answer(success_response())
         }
 
         Message::TransferLeaderRequest(request) => {
-            let (group_index, current) = require_leadership(node, &request.group_id)?;
-            let target = match request.peer_id.as_deref().filter(|peer| !peer.is_empty()) {
-                Some(peer) => peer.parse()?,
-                // No target was given, so choose the most up-to-date voter.
-                None => most_up_to_date_voter(node, group_index)
-                    .or_else(|| current.peers.first().cloned())
-                    .ok_or_else(|| {
-                        Rejection(
-                            ErrorCode::Invalid,
-                            "no voter is available to become the leader".into(),
-                        )
-                    })?,
-            };
-
-            node.with_group(group_index, |hosted| {
-                hosted.group.raft_mut().transfer_leader(&target)
-            })?;
+            transfer_leadership(node, &request)?;
             CliAction::Answer(success_response())
         }
 
         Message::SnapshotRequest(request) => {
             CliAction::Snapshot(require_group_index(node, &request.group_id)?)
         }
-        Message::GetLeaderRequest(request) => {
-            let group_index = require_group_index(node, &request.group_id)?;
-            let leader =
-                node.with_group(group_index, |hosted| hosted.group.raft().leader().cloned());
-            let leader = leader.ok_or_else(|| {
-                Rejection(
-                    ErrorCode::Again,
-                    format!("{} has no leader now", request.group_id),
-                )
-            })?;
-
-            CliAction::Answer(Message::GetLeaderResponse(jraft::GetLeaderResponse {
-                leader_id: leader.to_string(),
-                error_response: None,
-            }))
-        }
-
-        Message::GetPeersRequest(request) => {
-            let (group_index, current) = require_leadership(node, &request.group_id)?;
-            let listed_names = |peers: &[PeerId]| {
-                if request.only_alive.unwrap_or(false) {
-                    peer_names(
-                        &peers
-                            .iter()
-                            .filter(|peer| is_alive(node, group_index, peer))
-                            .cloned()
-                            .collect::<Vec<_>>(),
-                    )
-                } else {
-                    peer_names(peers)
-                }
-            };
-
-            CliAction::Answer(Message::GetPeersResponse(jraft::GetPeersResponse {
-                peers: listed_names(&current.peers),
-                learners: listed_names(&current.learners),
-                error_response: None,
-            }))
-        }
+        Message::GetLeaderRequest(request) => CliAction::Answer(leader_response(node, &request)?),
+        Message::GetPeersRequest(request) => CliAction::Answer(members_response(node, &request)?),
 
         other => {
             return Err(Rejection(
@@ -367,6 +300,99 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
             ));
         }
     })
+}
+
+/// Replaces the group's voters on this node only, without consensus.
+fn reset_peers(node: &Rc<Node>, request: &jraft::ResetPeerRequest) -> Result<(), Rejection> {
+    let group_index = require_group_index(node, &request.group_id)?;
+    let peers = parse_peer_ids(&request.new_peers)?;
+    tracing::warn!(
+        group = request.group_id,
+        ?peers,
+        "membership was reset manually"
+    );
+
+    node.with_group(group_index, |hosted| {
+        let marker = (hosted.after_reset)(&hosted.name).map(|command| {
+            // Without a time, the entry leaves the log's time unchanged.
+            Envelope::write(LogTime(0), Kind::Command, &command)
+        });
+        let raft = hosted.group.raft_mut();
+        raft.reset_peers_with_marker(Configuration::of(peers), marker)
+    })?;
+    Ok(())
+}
+
+/// Starts transferring the group's leadership, without waiting for the result.
+fn transfer_leadership(
+    node: &Rc<Node>,
+    request: &jraft::TransferLeaderRequest,
+) -> Result<(), Rejection> {
+    let (group_index, current) = require_leadership(node, &request.group_id)?;
+    let target = match request.peer_id.as_deref().filter(|peer| !peer.is_empty()) {
+        Some(peer) => peer.parse()?,
+        // No target was given, so choose the most up-to-date voter.
+        None => most_up_to_date_voter(node, group_index)
+            .or_else(|| current.peers.first().cloned())
+            .ok_or_else(|| {
+                Rejection(
+                    ErrorCode::Invalid,
+                    "no voter is available to become the leader".into(),
+                )
+            })?,
+    };
+
+    node.with_group(group_index, |hosted| {
+        hosted.group.raft_mut().transfer_leader(&target)
+    })?;
+    Ok(())
+}
+
+/// Returns the response that names the group's leader.
+fn leader_response(
+    node: &Rc<Node>,
+    request: &jraft::GetLeaderRequest,
+) -> Result<Message, Rejection> {
+    let group_index = require_group_index(node, &request.group_id)?;
+    let leader = node.with_group(group_index, |hosted| hosted.group.raft().leader().cloned());
+    let leader = leader.ok_or_else(|| {
+        Rejection(
+            ErrorCode::Again,
+            format!("{} has no leader now", request.group_id),
+        )
+    })?;
+
+    Ok(Message::GetLeaderResponse(jraft::GetLeaderResponse {
+        leader_id: leader.to_string(),
+        error_response: None,
+    }))
+}
+
+/// Returns the response that lists the group's voters and learners, or only the live ones.
+fn members_response(
+    node: &Rc<Node>,
+    request: &jraft::GetPeersRequest,
+) -> Result<Message, Rejection> {
+    let (group_index, current) = require_leadership(node, &request.group_id)?;
+    let listed_names = |peers: &[PeerId]| {
+        if request.only_alive.unwrap_or(false) {
+            peer_names(
+                &peers
+                    .iter()
+                    .filter(|peer| is_alive(node, group_index, peer))
+                    .cloned()
+                    .collect::<Vec<_>>(),
+            )
+        } else {
+            peer_names(peers)
+        }
+    };
+
+    Ok(Message::GetPeersResponse(jraft::GetPeersResponse {
+        peers: listed_names(&current.peers),
+        learners: listed_names(&current.learners),
+        error_response: None,
+    }))
 }
 
 fn most_up_to_date_voter(node: &Node, group_index: usize) -> Option<PeerId> {

@@ -142,7 +142,7 @@ impl CliClient {
     ///
     /// Fails if no member reports a leader.
     pub async fn leader(&mut self, group: &str, members: &[PeerId]) -> Result<PeerId, CliError> {
-        let mut responses = Vec::new();
+        let mut failures = Vec::new();
         let mut is_transient = false;
 
         for member in members {
@@ -156,14 +156,15 @@ impl CliClient {
                     Ok(leader) => return Ok(leader),
                     Err(_) => {
                         is_transient = true;
-                        responses.push(format!("{member} reported no leader"));
+                        failures.push(format!("{member} reported no leader"));
                     }
                 },
-                Ok(other) => responses.push(format!(
+                Ok(other) => failures.push(format!(
                     "{member} sent the unexpected response {}",
                     other.class()
                 )),
                 Err(error) => {
+                    // Retrying does not help against an unknown group or a rejected token.
                     is_transient |= !matches!(
                         error,
                         CliError::Refused {
@@ -171,14 +172,14 @@ impl CliClient {
                             ..
                         }
                     );
-                    responses.push(error.to_string());
+                    failures.push(error.to_string());
                 }
             }
         }
 
         Err(CliError::NoLeader {
             group: group.to_owned(),
-            answers: responses.join("; "),
+            answers: failures.join("; "),
             may_pass: is_transient,
         })
     }

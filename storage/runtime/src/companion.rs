@@ -81,7 +81,10 @@ pub(crate) struct Companion {
 
 impl Companion {
     pub(crate) fn new(seed: &NodeResources) -> Self {
-        let groups = seed.groups.iter().map(|(group, ..)| group_id(&group.name));
+        let groups = seed
+            .groups
+            .iter()
+            .map(|group| group_id(&group.options.name));
         Self {
             tasks: seed.tasks.clone(),
             groups: Arc::new(groups.collect()),

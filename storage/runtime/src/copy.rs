@@ -261,6 +261,7 @@ impl Node {
                 offered.map(|last| snapshot::open_verified_state(&snapshots.directory, last.index));
             let state = state.transpose()?;
 
+            // The copy is counted until it is dropped, which keeps the log from being compacted.
             snapshots.open_copies += 1;
             Ok(Some(LogCopy {
                 group: hosted.name.clone(),

@@ -143,6 +143,8 @@ impl Opening for TokenHandshake {
 }
 
 impl TokenHandshake {
+    /// Returns the next frame of the token handshake, given the peer's response to the previous
+    /// one. Returns `None` when the handshake is complete.
     fn next_frame(
         &mut self,
         id: u32,

@@ -137,6 +137,46 @@ pub fn is_half_copied(path: &Path) -> bool {
     text.lines().nth(2) == Some(COPYING_LINE)
 }
 
+/// Returns a function that attributes an I/O error to `path`.
+fn io_error_at(path: &Path) -> impl FnOnce(std::io::Error) -> DirectoryError + use<> {
+    let path = path.to_owned();
+    move |error| DirectoryError::Io { path, error }
+}
+
+/// Returns whether the directory is empty, except for what an interrupted first start leaves
+/// behind.
+fn is_unused_directory(path: &Path) -> Result<bool, DirectoryError> {
+    let entries = fs::read_dir(path).map_err(io_error_at(path))?;
+    Ok(entries.flatten().all(|entry| {
+        let name = entry.file_name();
+        let is_leftover = name == "lock"
+            || name == "node.tmp"
+            || (name == "wal" && is_empty_directory(&path.join("wal")));
+        is_leftover || name == OF_FILE_SYSTEM
+    }))
+}
+
+/// Locks the directory against other processes, for as long as the returned file is open.
+fn acquire_lock(path: &Path) -> Result<File, DirectoryError> {
+    let lock_path = path.join("lock");
+    let lock = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(&lock_path)
+        .map_err(io_error_at(&lock_path))?;
+    rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(
+        |error| match error {
+            rustix::io::Errno::WOULDBLOCK => DirectoryError::Locked(path.to_owned()),
+            other => DirectoryError::Io {
+                path: lock_path.clone(),
+                error: other.into(),
+            },
+        },
+    )?;
+    Ok(lock)
+}
+
 /// A data directory locked by this process.
 #[derive(Debug)]
 pub(crate) struct DataDirectory {
@@ -175,114 +215,91 @@ impl DataDirectory {
         path: &Path,
         node: &str,
     ) -> Result<Self, DirectoryError> {
-        let io_error_at = |path: &Path| {
-            let path = path.to_owned();
-            move |error| DirectoryError::Io { path, error }
-        };
-
         if !path.is_dir() {
             create_durably(path).map_err(io_error_at(path))?;
             // Restrict access, because logs contain secrets.
             fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(io_error_at(path))?;
         }
 
-        let lock_path = path.join("lock");
-        let identity_path = path.join("node");
-        let log_path = path.join("wal");
-        let has_identity = identity_path.exists();
-        let is_unused = fs::read_dir(path)
-            .map_err(io_error_at(path))?
-            .flatten()
-            .all(|entry| {
-                // Ignore the files that an interrupted first start leaves behind.
-                let name = entry.file_name();
-                let is_leftover = name == "lock"
-                    || name == "node.tmp"
-                    || (name == "wal" && is_empty_directory(&log_path));
-                is_leftover || name == OF_FILE_SYSTEM
-            });
-
+        let has_identity = path.join("node").exists();
+        let is_unused = is_unused_directory(path)?;
         if !has_identity && !is_unused {
             return Err(DirectoryError::Foreign(path.to_owned()));
         }
 
-        let lock = File::options()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&lock_path)
-            .map_err(io_error_at(&lock_path))?;
-        rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|error| {
-            match error {
-                rustix::io::Errno::WOULDBLOCK => DirectoryError::Locked(path.to_owned()),
-                other => DirectoryError::Io {
-                    path: lock_path.clone(),
-                    error: other.into(),
-                },
-            }
-        })?;
+        let lock = acquire_lock(path)?;
 
         if has_identity {
-            let text = read_identity(&identity_path)?;
-            let mut lines = text.lines();
-            let version = lines.next().unwrap_or_default();
-            let found = lines.next().unwrap_or_default();
-
-            if version != format!("diwan {LAYOUT_VERSION}") {
-                return Err(DirectoryError::Version {
-                    path: path.to_owned(),
-                    found: version.to_owned(),
-                });
-            }
-            if found != node {
-                let path = path.to_owned();
-                let found = found.to_owned();
-                let wanted = node.to_owned();
-                return Err(DirectoryError::OtherNode {
-                    path,
-                    found,
-                    wanted,
-                });
-            }
-
-            let stage = match lines.next() {
-                Some(LOG_CREATED_LINE) => LogStage::Begun,
-                Some(COPYING_LINE) => LogStage::Copying,
-                _ => LogStage::New,
-            };
-            let rest: Vec<&str> = lines.collect();
-            let has_entries = rest.contains(&ENTRIES_CREATED_LINE);
-            let cluster = rest
-                .iter()
-                .find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
-
-            let is_log_missing =
-                !log_path.exists() || stage == LogStage::Begun && is_empty_directory(&log_path);
-            if is_log_missing && stage != LogStage::Copying {
-                return Err(DirectoryError::LogGone(path.to_owned()));
-            }
-
-            Ok(Self {
-                path: path.to_owned(),
-                node: node.to_owned(),
-                stage,
-                has_entries,
-                cluster: cluster.map(str::to_owned),
-                _lock: lock,
-            })
+            Self::open_existing(path, node, lock)
         } else {
-            create_durably(&log_path).map_err(io_error_at(&log_path))?;
-            let directory = Self {
-                path: path.to_owned(),
-                node: node.to_owned(),
-                stage: LogStage::New,
-                has_entries: false,
-                cluster: None,
-                _lock: lock,
-            };
-            directory.write_identity()?;
-            Ok(directory)
+            Self::initialize(path, node, lock)
         }
+    }
+
+    /// Reads the directory's identity file. Checks that the directory has this release's layout,
+    /// belongs to `node`, and still has its write-ahead log.
+    fn open_existing(path: &Path, node: &str, lock: File) -> Result<Self, DirectoryError> {
+        let text = read_identity(&path.join("node"))?;
+        let mut lines = text.lines();
+        let version = lines.next().unwrap_or_default();
+        let owner = lines.next().unwrap_or_default();
+
+        if version != format!("diwan {LAYOUT_VERSION}") {
+            return Err(DirectoryError::Version {
+                path: path.to_owned(),
+                found: version.to_owned(),
+            });
+        }
+        if owner != node {
+            return Err(DirectoryError::OtherNode {
+                path: path.to_owned(),
+                found: owner.to_owned(),
+                wanted: node.to_owned(),
+            });
+        }
+
+        let stage = match lines.next() {
+            Some(LOG_CREATED_LINE) => LogStage::Begun,
+            Some(COPYING_LINE) => LogStage::Copying,
+            _ => LogStage::New,
+        };
+        let rest: Vec<&str> = lines.collect();
+        let has_entries = rest.contains(&ENTRIES_CREATED_LINE);
+        let cluster = rest
+            .iter()
+            .find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
+
+        let log_path = path.join("wal");
+        let is_log_missing =
+            !log_path.exists() || stage == LogStage::Begun && is_empty_directory(&log_path);
+        if is_log_missing && stage != LogStage::Copying {
+            return Err(DirectoryError::LogGone(path.to_owned()));
+        }
+
+        Ok(Self {
+            path: path.to_owned(),
+            node: node.to_owned(),
+            stage,
+            has_entries,
+            cluster: cluster.map(str::to_owned),
+            _lock: lock,
+        })
+    }
+
+    /// Creates the log's directory and the identity file in an unused directory.
+    fn initialize(path: &Path, node: &str, lock: File) -> Result<Self, DirectoryError> {
+        let log_path = path.join("wal");
+        create_durably(&log_path).map_err(io_error_at(&log_path))?;
+        let directory = Self {
+            path: path.to_owned(),
+            node: node.to_owned(),
+            stage: LogStage::New,
+            has_entries: false,
+            cluster: None,
+            _lock: lock,
+        };
+        directory.write_identity()?;
+        Ok(directory)
     }
 
     /// Records that the log's files exist. From now on, their absence is treated as data loss.

@@ -129,6 +129,8 @@ fn wait_for_job(
     Ok(jobs.recv().ok())
 }
 
+/// Writes the submitted jobs in batches, with one sync for each batch, and reports what has become
+/// durable. Returns when the node drops its sender.
 fn run_disk_thread(
     mut wal: Wal<OsDirectory>,
     mut marker: TailMarker,
@@ -142,6 +144,7 @@ fn run_disk_thread(
     let mut average_duration = Duration::ZERO;
 
     loop {
+        // While the disk is full, retry the queued writes periodically.
         let was_full = queue.is_disk_full();
         let first_job = if was_full {
             job_receiver.recv_timeout(FULL_RETRY_INTERVAL)
@@ -170,6 +173,8 @@ fn run_disk_thread(
         marker.advance(wal.sync()?.segment);
         let now = Instant::now();
 
+        // The pause is proportional to a moving average of the batches' durations, and applies only
+        // if several jobs have arrived together.
         average_duration =
             (7 * average_duration + (now - batch_started).min(BATCH_DURATION_MAX)) / 8;
         next_batch_at = if jobs >= BUSY_JOBS_MIN {

@@ -122,6 +122,8 @@ impl Node {
         downloaded
     }
 
+    /// Downloads the offered snapshot into a temporary directory, verifies its files and moves it
+    /// into place. Returns its metadata and the number of bytes downloaded.
     async fn download_snapshot_files(
         self: &Rc<Self>,
         group_index: usize,
@@ -129,23 +131,7 @@ impl Node {
     ) -> Result<(SnapshotMeta, u64), FetchError> {
         let (from, reader) = parse_snapshot_uri(&fetch.request.uri)?;
 
-        let mut list = Vec::new();
-        loop {
-            let offset = list.len() as i64;
-            let count = i64::from(i32::MAX);
-            let (chunk, eof) = self
-                .request_chunk(&from, reader, SNAPSHOT_META_FILE, offset, count)
-                .await?;
-            list.extend_from_slice(&chunk);
-            if list.len() > LIST_BYTES_MAX {
-                return Err(FetchError::ListTooLong(LIST_BYTES_MAX));
-            }
-            if eof {
-                break;
-            }
-        }
-
-        let files = SnapshotFiles::read(list.into())?;
+        let files = self.download_file_list(&from, reader).await?;
         let meta = wire::snapshot_meta_from_jraft(&files.meta.unwrap_or_default())?;
         if meta.last != fetch.request.meta.last {
             return Err(FetchError::OtherSnapshot);
@@ -159,6 +145,7 @@ impl Node {
                 snapshots.keeps_entries,
             )
         });
+        // A state machine that does not manage its own files can load only a single data file.
         let is_single_data_file = matches!(&files.files[..], [file] if file.name == DATA_FILE);
         if !has_files && !is_single_data_file {
             let names = files.files.into_iter().map(|file| file.name);
@@ -196,22 +183,7 @@ impl Node {
             let (checksum, downloaded) = downloaded.await?;
             bytes += downloaded;
 
-            let found = snapshot::format_checksum(checksum);
-            if let Some(wanted) = snapshot::listed_checksum(&file).filter(|wanted| *wanted != found)
-            {
-                return Err(FetchError::Checksum { wanted, found });
-            }
-            // Keep the application's own file metadata, because other members may need it.
-            let has_checksum = |file: &FileEntry| {
-                file.meta
-                    .as_ref()
-                    .is_some_and(|meta| meta.checksum.is_some())
-            };
-            entries.push(if has_files && has_checksum(&file) {
-                file
-            } else {
-                snapshot::list_entry(&file.name, checksum)
-            });
+            entries.push(verify_downloaded_file(file, checksum, has_files)?);
         }
 
         if keeps_entries {
@@ -232,6 +204,31 @@ impl Node {
         })
         .await??;
         Ok((meta, bytes))
+    }
+
+    /// Downloads the snapshot's list of files, which also holds its metadata.
+    async fn download_file_list(
+        self: &Rc<Self>,
+        from: &PeerId,
+        reader: i64,
+    ) -> Result<SnapshotFiles, FetchError> {
+        let mut list = Vec::new();
+        loop {
+            let offset = list.len() as i64;
+            let count = i64::from(i32::MAX);
+            let (chunk, eof) = self
+                .request_chunk(from, reader, SNAPSHOT_META_FILE, offset, count)
+                .await?;
+            list.extend_from_slice(&chunk);
+            if list.len() > LIST_BYTES_MAX {
+                return Err(FetchError::ListTooLong(LIST_BYTES_MAX));
+            }
+            if eof {
+                break;
+            }
+        }
+
+        Ok(SnapshotFiles::read(list.into())?)
     }
 
     /// Downloads one file of a snapshot and returns its checksum and size. `bytes_before` is the
@@ -277,6 +274,8 @@ impl Node {
         }
     }
 
+    /// Requests up to `count` bytes of a snapshot file, with retries. Returns the data and whether
+    /// it ends the file.
     pub(crate) async fn request_chunk(
         self: &Rc<Self>,
         from: &PeerId,
@@ -333,14 +332,15 @@ impl Node {
         fetch: &Fetch,
         meta: &SnapshotMeta,
     ) -> io::Result<()> {
-        let lent = self.with_group(group_index, |hosted| {
+        let detached = self.with_group(group_index, |hosted| {
             let is_needed = hosted.group.raft_mut().begin_install(fetch.token);
             is_needed.then(|| {
                 hosted.snapshots.is_loading = true;
                 (hosted.machine.lend(), hosted.snapshots.directory.clone())
             })
         });
-        let Some((mut machine, directory)) = lent else {
+        // Raft no longer needs this snapshot.
+        let Some((mut machine, directory)) = detached else {
             return Ok(());
         };
 
@@ -394,6 +394,30 @@ impl Node {
             .await
             .map_err(|_| io::Error::other("the worker thread has exited"))
     }
+}
+
+/// Compares a downloaded file's checksum with the listed one, if there is one. Returns the file's
+/// entry for the local snapshot's list.
+fn verify_downloaded_file(
+    file: FileEntry,
+    checksum: u32,
+    has_files: bool,
+) -> Result<FileEntry, FetchError> {
+    let found = snapshot::format_checksum(checksum);
+    if let Some(wanted) = snapshot::listed_checksum(&file).filter(|wanted| *wanted != found) {
+        return Err(FetchError::Checksum { wanted, found });
+    }
+
+    // Keep the application's own file metadata, because other members may need it.
+    let has_checksum = file
+        .meta
+        .as_ref()
+        .is_some_and(|meta| meta.checksum.is_some());
+    Ok(if has_files && has_checksum {
+        file
+    } else {
+        snapshot::list_entry(&file.name, checksum)
+    })
 }
 
 fn parse_snapshot_uri(uri: &str) -> Result<(PeerId, i64), FetchError> {

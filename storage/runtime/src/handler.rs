@@ -129,6 +129,8 @@ impl NodeHandler {
 }
 
 impl Handler for NodeHandler {
+    /// Checks that the sender may make a request, and routes it by its class: a handshake, a batch
+    /// of Raft messages, a Diwan service, the application, or a single JRaft message.
     fn request(&self, mut incoming: Incoming<'_>) {
         let Some(node) = &self.node else { return };
 
@@ -178,11 +180,31 @@ impl Handler for NodeHandler {
             return;
         }
 
+        self.handle_jraft_message(node, incoming, caller, trust);
+    }
+
+    fn for_connection(&self) -> Option<Rc<dyn Handler>> {
+        let node = self.node.clone()?;
+        Some(Rc::new(Self::new(node, self.app.clone())))
+    }
+}
+
+impl NodeHandler {
+    /// Decodes a single JRaft request, and serves it on the thread of its group. Only an operator's
+    /// address may change a group.
+    fn handle_jraft_message(
+        &self,
+        node: &Rc<Node>,
+        mut incoming: Incoming<'_>,
+        caller: Caller,
+        trust: Trust,
+    ) {
         // Do not decode messages from unauthenticated senders.
         if !node.admission.admits(caller, None) {
             return self.reject_unauthenticated(node, &mut incoming.responder);
         }
 
+        let class = incoming.frame.class;
         match Message::decode(class, Bytes::copy_from_slice(incoming.frame.content)) {
             Ok(message) if trust != Trust::Operator && cli::describe_change(&message).is_some() => {
                 self.reject_address(node, incoming, NOT_AN_OPERATOR);
@@ -216,11 +238,6 @@ impl Handler for NodeHandler {
                 }
             }
         }
-    }
-
-    fn for_connection(&self) -> Option<Rc<dyn Handler>> {
-        let node = self.node.clone()?;
-        Some(Rc::new(Self::new(node, self.app.clone())))
     }
 }
 
@@ -346,6 +363,11 @@ pub(crate) fn respond_with_error(responder: &mut Responder, code: ErrorCode, rea
     send_response(responder, &error_response(code, reason));
 }
 
+/// JRaft's error codes `EREQUEST`, `ENOENT` and `EIO`.
+const BAD_REQUEST_CODE: i32 = 1000;
+const NOT_FOUND_CODE: i32 = 1012;
+const IO_ERROR_CODE: i32 = 1014;
+
 /// Serves a snapshot chunk to a follower. Each request keeps the snapshot from being deleted for a
 /// while.
 async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Message {
@@ -358,38 +380,28 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
             (reader.group, reader.index, reader.path.clone())
         });
 
-    let file_error = |code: i32, reason: String| {
-        let error = ErrorResponse {
-            error_code: code,
-            error_message: Some(reason),
-        };
-        Message::GetFileResponse(GetFileResponse {
-            error_response: Some(error),
-            ..GetFileResponse::default()
-        })
-    };
-
     let Some((group_index, index, path)) = reader else {
         return file_error(
-            1012,
+            NOT_FOUND_CODE,
             format!("unknown snapshot reader {}", request.reader_id),
         );
     };
     if request.count <= 0 || request.offset < 0 {
-        return file_error(1000, "invalid count or offset".into());
+        return file_error(BAD_REQUEST_CODE, "invalid count or offset".into());
     }
 
-    let wanted = request.count.min(CHUNK_BYTES_MAX);
+    let requested_count = request.count.min(CHUNK_BYTES_MAX);
     let lists_attachments = request.filename.starts_with(attachments::LIST_PREFIX);
+    // Only file contents count against the bandwidth limit, not the lists.
     let count = if request.filename == SNAPSHOT_META_FILE || lists_attachments {
-        wanted
+        requested_count
     } else {
         let granted = node
             .serve_throttle
             .borrow_mut()
-            .try_acquire(wanted.unsigned_abs(), clock::now());
+            .try_acquire(requested_count.unsigned_abs(), clock::now());
         match granted {
-            Ok(granted) => i64::try_from(granted).unwrap_or(wanted),
+            Ok(granted) => i64::try_from(granted).unwrap_or(requested_count),
             Err(delay) => {
                 // JRaft signals throttling with EAGAIN, and its followers retry without counting a
                 // failure: sofa-jraft:jraft-core/.../storage/snapshot/remote/CopySession.java.
@@ -405,40 +417,58 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
         tokio::task::spawn_local(node.clone().verify_snapshot(group_index, index));
     }
 
-    let required = if lists_attachments {
+    let required_files = if lists_attachments {
         node.with_group(group_index, |hosted| hosted.required_files())
     } else {
         Vec::new()
     };
 
-    let work = move || -> std::io::Result<GetFileResponse> {
-        if request.filename == SNAPSHOT_META_FILE {
-            let list = snapshot::encoded_file_list(&path)?;
-            let start = usize::try_from(request.offset)
-                .unwrap_or(usize::MAX)
-                .min(list.len());
-            let end_offset = start
-                .saturating_add(usize::try_from(count).unwrap_or(0))
-                .min(list.len());
-            return Ok(chunk_response(
-                list.slice(start..end_offset),
-                end_offset == list.len(),
-            ));
+    let work = move || read_snapshot_chunk(&path, &request, count, required_files);
+    match node.run_file_io(work).await.and_then(|read| read) {
+        Ok(response) => Message::GetFileResponse(response),
+        // The follower treats an I/O error code as a sender that has no attachments.
+        Err(error) if lists_attachments => {
+            file_error(ErrorCode::Internal.number(), error.to_string())
         }
+        Err(error) => file_error(IO_ERROR_CODE, error.to_string()),
+    }
+}
 
-        let group_directory = path.parent().unwrap_or(&path);
-        if let Some(after) = request.filename.strip_prefix(attachments::LIST_PREFIX) {
-            return Ok(chunk_response(
-                attachments::encode_list_page(group_directory, after, required)?,
-                true,
-            ));
-        }
+/// Reads up to `count` bytes of what the request's file name stands for: the file list of the
+/// snapshot at `path`, a page of the list of attachments, an attachment, or a snapshot file.
+fn read_snapshot_chunk(
+    path: &std::path::Path,
+    request: &GetFileRequest,
+    count: i64,
+    required_files: Vec<String>,
+) -> std::io::Result<GetFileResponse> {
+    if request.filename == SNAPSHOT_META_FILE {
+        let list = snapshot::encoded_file_list(path)?;
+        let start = usize::try_from(request.offset)
+            .unwrap_or(usize::MAX)
+            .min(list.len());
+        let end_offset = start
+            .saturating_add(usize::try_from(count).unwrap_or(0))
+            .min(list.len());
+        return Ok(chunk_response(
+            list.slice(start..end_offset),
+            end_offset == list.len(),
+        ));
+    }
 
-        let mut file = if let Some(wanted) = request.filename.strip_prefix(attachments::FILE_PREFIX)
-        {
-            attachments::open_by_size_and_name(group_directory, wanted)?
-        } else if snapshot::listed_file_names(&path)?.contains(&request.filename) {
-            std::fs::File::open(snapshot::file_path(&path, &request.filename))?
+    let group_directory = path.parent().unwrap_or(path);
+    if let Some(after) = request.filename.strip_prefix(attachments::LIST_PREFIX) {
+        return Ok(chunk_response(
+            attachments::encode_list_page(group_directory, after, required_files)?,
+            true,
+        ));
+    }
+
+    let mut file =
+        if let Some(size_and_name) = request.filename.strip_prefix(attachments::FILE_PREFIX) {
+            attachments::open_by_size_and_name(group_directory, size_and_name)?
+        } else if snapshot::listed_file_names(path)?.contains(&request.filename) {
+            std::fs::File::open(snapshot::file_path(path, &request.filename))?
         } else {
             return Err(std::io::Error::new(
                 std::io::ErrorKind::NotFound,
@@ -446,20 +476,23 @@ async fn serve_snapshot_chunk(node: &Rc<Node>, request: GetFileRequest) -> Messa
             ));
         };
 
-        let length = file.metadata()?.len();
-        file.seek(SeekFrom::Start(request.offset.unsigned_abs()))?;
-        let mut data = Vec::new();
-        file.take(count.unsigned_abs()).read_to_end(&mut data)?;
-        let is_eof = request.offset.unsigned_abs() + data.len() as u64 >= length;
-        Ok(chunk_response(data.into(), is_eof))
-    };
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(request.offset.unsigned_abs()))?;
+    let mut data = Vec::new();
+    file.take(count.unsigned_abs()).read_to_end(&mut data)?;
+    let is_eof = request.offset.unsigned_abs() + data.len() as u64 >= length;
+    Ok(chunk_response(data.into(), is_eof))
+}
 
-    match node.run_file_io(work).await.and_then(|read| read) {
-        Ok(response) => Message::GetFileResponse(response),
-        // The follower treats code 1014 as a sender that has no attachments.
-        Err(error) if lists_attachments => file_error(1004, error.to_string()),
-        Err(error) => file_error(1014, error.to_string()),
-    }
+fn file_error(code: i32, reason: String) -> Message {
+    let error = ErrorResponse {
+        error_code: code,
+        error_message: Some(reason),
+    };
+    Message::GetFileResponse(GetFileResponse {
+        error_response: Some(error),
+        ..GetFileResponse::default()
+    })
 }
 
 fn chunk_response(data: Bytes, eof: bool) -> GetFileResponse {

@@ -1,6 +1,7 @@
 //! The node's event loop. All work except disk I/O runs on this one thread.
 
 mod cluster;
+mod construction;
 mod first_leader;
 mod messages;
 mod proposals;
@@ -8,7 +9,7 @@ mod snapshots;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, HashMap};
+use std::collections::{BinaryHeap, HashMap};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc as std_mpsc};
@@ -17,9 +18,9 @@ use std::time::{Duration, Instant};
 use diwan_core_net::Workers;
 use diwan_core_net::bolt::Responder;
 use diwan_storage_log::Event as LogEvent;
-use diwan_storage_log::provider::{Applier, EnvelopeWriter, ExternalLog};
+use diwan_storage_log::provider::ExternalLog;
 use diwan_storage_raft::{
-    ChangeError, ClusterId, Config, Configuration, Event, PeerId, Raft, Role, Status, Time, Token,
+    ChangeError, Configuration, Event, PeerId, Raft, Role, Status, Time, Token,
 };
 use diwan_storage_replica::{Budget, Group, GroupReady, Throttle, store};
 use diwan_storage_wal::{GroupId, OsFile, Reader};
@@ -34,28 +35,17 @@ use crate::companion::{self, Companion, SharedState};
 use crate::dial::DialOptions;
 use crate::disk::{DiskEvent, DiskThread, WriteJob};
 use crate::entries::EntryReader;
-use crate::error::StartError;
 use crate::group::{ChangeCallback, HostedGroup};
-use crate::integrity::{FailedRepairs, TailMarker};
+use crate::integrity::FailedRepairs;
 use crate::metrics::{DiskHistograms, GroupMetrics, NodeMetrics};
 use crate::peers::PeerConnections;
-use crate::retention::SnapshotState;
 use crate::service::Services;
-use crate::snapshot;
-use crate::start::{NodeResources, group_id, random};
 use crate::traffic::{OpenRequests, Outboxes};
 use crate::version;
 use crate::watch::NodeMonitor;
 pub(crate) use cluster::strip_cluster_suffix;
 pub(crate) use first_leader::CONFIRM_LEADER_CLASS;
 pub(crate) use messages::{ReplyTarget, ResponseCallback, send_response};
-
-/// Time per hosted group that a starting node waits for a leader before it sends pre-votes.
-const START_TIMEOUT_PER_GROUP: Duration = Duration::from_micros(400);
-/// Maximum delay before a commit index is sent without entries. In a busy group, nearly all commits
-/// are piggybacked on entries within this time. Without the delay, each commit costs a round trip
-/// to each follower, which is a tenth of a command's CPU time.
-const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 /// Handle to a thread for blocking work.
 pub(crate) type Worker = std_mpsc::Sender<Box<dyn FnOnce() + Send>>;
@@ -149,184 +139,6 @@ pub(crate) fn increment(counter: &Cell<u64>) {
 }
 
 impl Node {
-    pub(crate) fn new(seed: NodeResources) -> Result<Rc<Self>, StartError> {
-        let NodeResources {
-            options,
-            shared,
-            wals,
-            groups,
-            tasks,
-            failed,
-            companion,
-            companion_jraft,
-            main,
-        } = seed;
-
-        let now = clock::now();
-        let start_timeout =
-            START_TIMEOUT_PER_GROUP * u32::try_from(groups.len()).unwrap_or(u32::MAX);
-        let timeouts = groups.iter().map(|(group, ..)| group.election_timeout);
-        let timeout = timeouts.min().unwrap_or(Duration::from_secs(1));
-        let jraft = groups
-            .iter()
-            .map(|(group, ..)| group.jraft.clone())
-            .chain([companion_jraft])
-            .collect();
-
-        let mut hosted = Vec::new();
-        let mut names = HashMap::new();
-        let mut wal_ids = HashMap::new();
-        for (group, start, path, older) in groups {
-            let mut config = Config::new(options.id.clone(), group.initial)
-                .with_election_timeout(group.election_timeout);
-            config.seed = options.seed ^ group_id(&group.name).0;
-            config.start_timeout = config.start_timeout.max(start_timeout);
-            config.lease_reads = group.lease_reads;
-            config.blank_abstains = true;
-            config.begins_with_all = group.begins_with_all;
-            config.new_cluster_id = Some(ClusterId {
-                created_ms: options.clock.now_ms(),
-                random: random(),
-            });
-            config.commit_delay = COMMIT_DELAY;
-
-            let mut machine = Applier::new((group.machine)(), group.plain);
-            machine.set_wall_clock(options.clock.shared());
-            let newest = start.snapshot.clone();
-            if let Some(meta) = &newest {
-                let restore_error = |error: std::io::Error| match error.kind() {
-                    std::io::ErrorKind::Unsupported => StartError::Version {
-                        group: group.name.clone(),
-                        why: error.to_string(),
-                    },
-                    _ => StartError::Snapshot {
-                        path: snapshot::snapshot_path(&path, meta.last.index),
-                        what: error.to_string(),
-                    },
-                };
-                snapshot::restore_into(&path, meta.last.index, &mut machine)
-                    .map_err(restore_error)?;
-                machine.event(&LogEvent::Restored {
-                    index: meta.last.index,
-                });
-            }
-
-            names.insert(group.name.clone(), hosted.len());
-            wal_ids.insert(group_id(&group.name), hosted.len());
-            hosted.push(HostedGroup {
-                wal_id: group_id(&group.name),
-                wal_index: usize::from(group.keeps_entries && main.is_none()),
-                group: Group::new(Raft::new(config, start, now)),
-                envelope_writer: EnvelopeWriter::new(group.plain),
-                machine,
-                election_timeout: group.election_timeout,
-                entry_checksums: group.entry_checksums,
-                after_reset: group.after_reset,
-                is_dirty: true,
-                deadline: Time::NEVER,
-                timer: Time::NEVER,
-                next_ticket: 0,
-                proposals: HashMap::new(),
-                rejected_proposals: (0, 0),
-                reads: HashMap::new(),
-                change_callbacks: Vec::new(),
-                leading_at: None,
-                snapshots: SnapshotState {
-                    newest_bytes: newest
-                        .as_ref()
-                        .map_or(0, |meta| snapshot::size_on_disk(&path, meta.last.index)),
-                    directory: path,
-                    newest,
-                    older,
-                    keeps_entries: group.keeps_entries,
-                    is_writing: false,
-                    is_loading: false,
-                    taken_count: 0,
-                    fetched_bytes: 0,
-                    log_bytes: 0,
-                    log_bytes_max: group.snapshot_log_bytes,
-                    keep_entries: group.snapshot_keep_entries,
-                    has_files: group.snapshot_files,
-                    callbacks: Vec::new(),
-                    open_copies: 0,
-                    damaged: BTreeSet::new(),
-                    truncation_requested: 0,
-                },
-                name: group.name,
-            });
-        }
-
-        let thread_error = |what: &str| {
-            let what = what.to_owned();
-            move |error| StartError::Io { what, error }
-        };
-        let mut wal_writers = Vec::new();
-        for (wal_index, wal) in wals.into_iter().enumerate() {
-            let reader = wal.reader();
-            let counts = DiskHistograms::new(wal.stats());
-            let event_tasks = tasks.clone();
-            let directories = shared.directory().wal_directories();
-            let marker = TailMarker::read(&directories[wal_index + usize::from(main.is_some())]);
-            let disk = DiskThread::start(wal, marker, options.wal.segment_bytes, move |event| {
-                let event = move |node: &Rc<Self>| node.handle_disk_event(wal_index, event);
-                let _ = event_tasks.send(Box::new(event));
-            });
-            wal_writers.push(WalWriter {
-                disk: disk.map_err(thread_error("cannot start the disk thread"))?,
-                reader,
-                counts,
-            });
-        }
-
-        let files = spawn_worker("diwan-files")
-            .map_err(thread_error("cannot start the file I/O thread"))?;
-        let snapshots = spawn_worker("diwan-snapshots")
-            .map_err(thread_error("cannot start the snapshot thread"))?;
-
-        let first_reader = i64::try_from(options.seed >> 2).unwrap_or(1);
-        let node = Rc::new(Self {
-            id: options.id,
-            clock: options.clock,
-            shared,
-            companion,
-            main,
-            hosted: RefCell::new(hosted),
-            dirty_groups: RefCell::new((0..names.len()).collect()),
-            timers: RefCell::default(),
-            watch: RefCell::new(NodeMonitor::new(timeout, options.seed)),
-            budget: RefCell::new(Budget::new(options.limits, names.len())),
-            group_indexes: names,
-            wal_ids,
-            wal_writers,
-            file_worker: files,
-            snapshot_worker: snapshots,
-            peers: OnceCell::new(),
-            responders: RefCell::new(HashMap::new()),
-            outboxes: RefCell::default(),
-            open_requests: RefCell::default(),
-            parked_responders: RefCell::new(HashMap::new()),
-            services: RefCell::default(),
-            audit_callback: RefCell::default(),
-            external_logs: RefCell::default(),
-            next_token: Cell::new(options.seed >> 1),
-            wake: Notify::new(),
-            tasks,
-            snapshot_readers: RefCell::new(HashMap::new()),
-            next_reader: Cell::new(first_reader),
-            failed_repairs: FailedRepairs::default(),
-            repairs_snapshots: options.snapshot_repair_timeout.is_some(),
-            serve_throttle: RefCell::new(Throttle::new(options.snapshot_bytes_per_second, now)),
-            fetch_throttle: RefCell::new(Throttle::new(options.snapshot_bytes_per_second, now)),
-            failed,
-            stopped: Cell::new(false),
-            counts: NodeCounters::default(),
-            admission: Admission::new(options.token, jraft).with_filter(options.members_only),
-        });
-
-        node.record_if_log_started();
-        Ok(node)
-    }
-
     pub(crate) fn start_groups(self: &Rc<Self>, workers: Workers, dialing: DialOptions) {
         let peers = PeerConnections::new(workers, self.tasks.clone(), dialing);
         let _ = self.peers.set(RefCell::new(peers));
@@ -384,6 +196,7 @@ impl Node {
         loop {
             let now = clock::now();
             let mut callbacks: Vec<Box<dyn FnOnce()>> = Vec::new();
+            // The writes of all groups are combined into one job for each write-ahead log.
             let mut jobs: Vec<WriteJob> = self.wal_writers.iter().map(|_| Vec::new()).collect();
 
             self.mark_expired_timers(now);
@@ -394,29 +207,11 @@ impl Node {
             let mut groups = self.hosted.borrow_mut();
             for group_index in self.dirty_groups.take() {
                 let hosted = &mut groups[group_index];
-                hosted.is_dirty = false;
-                hosted.group.advance(now);
-                loop {
-                    let ready = hosted.group.take_ready(hosted.election_timeout * 2, now);
-                    if ready.is_empty() {
-                        break;
-                    }
-                    let job = &mut jobs[hosted.wal_index];
-                    self.perform_ready(group_index, hosted, ready, job, &mut callbacks);
-                }
-
-                self.budget
-                    .borrow_mut()
-                    .set_usage(group_index, hosted.resource_usage());
-                hosted.deadline = hosted.group.next_deadline();
-                if hosted.deadline < hosted.timer {
-                    hosted.timer = hosted.deadline;
-                    self.timers
-                        .borrow_mut()
-                        .push(Reverse((hosted.timer, group_index)));
-                }
+                let job = &mut jobs[hosted.wal_index];
+                self.process_group(group_index, hosted, now, job, &mut callbacks);
             }
 
+            // Keep the node within its limits on memory and log size.
             self.trim_caches(&mut groups);
             let longest = self.budget.borrow_mut().longest_log();
             if let Some(group_index) = longest {
@@ -425,10 +220,10 @@ impl Node {
             drop(groups);
 
             self.outboxes.borrow_mut().flush();
-            for (wal_index, job) in self.wal_writers.iter().zip(jobs) {
+            for (writer, job) in self.wal_writers.iter().zip(jobs) {
                 if !job.is_empty() {
                     self.record_if_log_started();
-                    wal_index.disk.submit(job);
+                    writer.disk.submit(job);
                 }
             }
 
@@ -443,7 +238,40 @@ impl Node {
                     .min(timer)
                     .min(self.open_requests.borrow().next_deadline());
             }
-            callbacks.into_iter().for_each(|callbacks| callbacks());
+            callbacks.into_iter().for_each(|callback| callback());
+        }
+    }
+
+    /// Performs the pending work of one group, and updates its resource usage and its timer.
+    fn process_group(
+        self: &Rc<Self>,
+        group_index: usize,
+        hosted: &mut HostedGroup,
+        now: Time,
+        job: &mut WriteJob,
+        callbacks: &mut Vec<Box<dyn FnOnce()>>,
+    ) {
+        hosted.is_dirty = false;
+        hosted.group.advance(now);
+        loop {
+            let ready = hosted.group.take_ready(hosted.election_timeout * 2, now);
+            if ready.is_empty() {
+                break;
+            }
+            self.perform_ready(group_index, hosted, ready, job, callbacks);
+        }
+
+        self.budget
+            .borrow_mut()
+            .set_usage(group_index, hosted.resource_usage());
+
+        // A later deadline keeps the old timer, which then just expires early.
+        hosted.deadline = hosted.group.next_deadline();
+        if hosted.deadline < hosted.timer {
+            hosted.timer = hosted.deadline;
+            self.timers
+                .borrow_mut()
+                .push(Reverse((hosted.timer, group_index)));
         }
     }
 
@@ -490,6 +318,8 @@ impl Node {
         }
     }
 
+    /// Performs one round of a group's output. Its write is added to `job`, and the callers'
+    /// callbacks to `callbacks`.
     fn perform_ready(
         self: &Rc<Self>,
         group_index: usize,
@@ -511,6 +341,7 @@ impl Node {
         self.apply_committed(group_index, hosted, ready.apply, callbacks);
         self.complete_proposals_and_reads(hosted, ready.outcomes, ready.reads, callbacks);
 
+        // Read entries that are no longer in memory on the file thread.
         for read in ready.read_back {
             let reader = self.wal_writers[hosted.wal_index].reader.clone();
             let wal_id = hosted.wal_id;
@@ -539,6 +370,7 @@ impl Node {
         }
     }
 
+    /// Logs a Raft event, and passes it on to the state machine or to the callers that wait for it.
     fn handle_raft_event(
         &self,
         hosted: &mut HostedGroup,
@@ -570,6 +402,7 @@ impl Node {
                 }
             }
 
+            // The state machine is notified once it has applied the entry at `index`.
             Event::Leading { term, index } => hosted.leading_at = Some((term, index)),
 
             Event::Configuration {

@@ -28,6 +28,7 @@ pub fn rename<'a>(
         return Ok(());
     }
 
+    // Check every log before changing any.
     let mut stopped = Stopped::open(path)?;
     let mut changes = Vec::new();
     for name in logs {

@@ -146,6 +146,7 @@ impl Node {
             return clock_exchange::respond_with_clock(responder);
         }
 
+        // All other classes belong to services that have registered a handler.
         let handler = std::str::from_utf8(class).ok();
         let handler = handler.and_then(|class| self.services.borrow().get(class).cloned());
         let Some(handler) = handler else {
@@ -337,6 +338,7 @@ impl NodeHandle {
         command: Bytes,
         taken: Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<Committed, ProposeError> {
+        // Try this node first. If it is not the leader, it may know which node is.
         let (sender, receiver) = oneshot::channel();
         let host = self.of(group);
         let proposed = command.clone();
@@ -369,6 +371,7 @@ impl NodeHandle {
             .and_then(|leader| leader.parse().ok())
             .ok_or(ProposeError::NoLeader)?;
 
+        // Forward the command to the leader.
         let content = encode_proposal(group, &command);
         match host
             .call(leader, PROPOSE_CLASS, content, PROPOSE_TIMEOUT)

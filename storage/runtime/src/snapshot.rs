@@ -56,6 +56,7 @@ pub(crate) fn recover_snapshots(
             .and_then(|index| index.parse::<u64>().ok())
         {
             Some(index) => indexes.push(index),
+            // A snapshot that was being written or deleted when the node stopped.
             None if name.ends_with(".tmp") => {
                 fs::remove_dir_all(entry.path()).map_err(to_start_error)?
             }

@@ -111,14 +111,26 @@ pub fn random() -> u64 {
     u64::from_ne_bytes(bytes.expect("the system's random source failed").expose())
 }
 
+/// A group with the state that was recovered from the data directory.
+pub(crate) struct RecoveredGroup {
+    pub(crate) options: GroupOptions,
+    pub(crate) start: Start,
+    /// The directory of the group's snapshots.
+    pub(crate) directory: PathBuf,
+    /// The snapshots before the one in `start`, oldest first.
+    pub(crate) older_snapshots: Vec<SnapshotMeta>,
+}
+
+/// An open write-ahead log, with what was found in it.
+type OpenLog = (Wal<OsDirectory>, Recovery);
+
 /// Resources from which a node is constructed on its own thread.
 pub(crate) struct NodeResources {
     pub(crate) options: NodeOptions,
     pub(crate) shared: Arc<SharedState>,
     /// The main write-ahead log, and the one for groups that retain their entries, if any.
     pub(crate) wals: Vec<Wal<OsDirectory>>,
-    /// Options, recovered state, snapshot directory and earlier snapshots of each group.
-    pub(crate) groups: Vec<(GroupOptions, Start, PathBuf, Vec<SnapshotMeta>)>,
+    pub(crate) groups: Vec<RecoveredGroup>,
     pub(crate) tasks: mpsc::UnboundedSender<Task>,
     pub(crate) failed: watch::Sender<Option<String>>,
     pub(crate) companion: Option<Companion>,
@@ -132,14 +144,14 @@ impl NodeResources {
     /// Moves the groups that keep their entries to a companion and starts it, if the options ask for
     /// that and other groups remain.
     fn split_off_companion(&mut self) -> Result<Option<StartingCompanion>, StartError> {
-        let has_other_groups = self.groups.iter().any(|(group, ..)| !group.keeps_entries);
+        let has_other_groups = self.groups.iter().any(|group| !group.options.keeps_entries);
         if !self.options.entries_thread || !has_other_groups || self.wals.len() < 2 {
             return Ok(None);
         }
 
         let groups = self
             .groups
-            .extract_if(.., |(group, ..)| group.keeps_entries);
+            .extract_if(.., |group| group.options.keeps_entries);
         let (tasks, task_receiver) = mpsc::unbounded_channel();
         let resources = Self {
             options: NodeOptions {
@@ -158,7 +170,10 @@ impl NodeResources {
             main: Some(self.tasks.clone()),
         };
 
-        let jraft = resources.groups.iter().flat_map(|(group, ..)| &group.jraft);
+        let jraft = resources
+            .groups
+            .iter()
+            .flat_map(|group| &group.options.jraft);
         self.companion_jraft.extend(jraft);
         self.companion = Some(Companion::new(&resources));
         StartingCompanion::spawn(resources, task_receiver).map(Some)
@@ -175,17 +190,95 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     check_distinct_ids(groups.iter().map(|group| group.name.as_str()), group_id)?;
 
     let mut directory = DataDirectory::lock(&options.data, &options.id.to_string())?;
-    let io_error = |what: &str| {
-        let what = what.to_owned();
-        move |error| StartError::Io { what, error }
+    let keeps_entries = groups.iter().any(|group| group.keeps_entries);
+    let logs = open_logs(&mut directory, options.wal, keeps_entries)?;
+
+    let damage = DamageList::default();
+    repair_snapshots(&options, &groups, &directory, &logs, &damage)?;
+    let recovered_groups = recover_groups(&options, groups, &directory, &logs)?;
+    warn_about_majority_bootstrap(&recovered_groups);
+
+    clock_exchange::resume_hold(&options.clock, directory.path());
+    let addr = match options.listen {
+        Some(addr) => addr,
+        None => resolve_own_address(&options.id)
+            .map_err(io_error("cannot resolve this node's own address"))?,
     };
 
+    let server_options = node_port_options(&options);
+    let dialing = DialOptions {
+        token: options.token.clone(),
+        tls: options.tls.as_ref().and_then(NodeTls::for_dialing),
+        jraft: recovered_groups
+            .iter()
+            .flat_map(|group| group.options.jraft.clone())
+            .collect(),
+        names_node: true,
+    };
+
+    let stored_groups = logs
+        .iter()
+        .flat_map(|(_, recovery)| recovery.groups.keys().copied())
+        .collect();
+
+    let (tasks, task_receiver) = mpsc::unbounded_channel();
+    let (failed, failure) = watch::channel(None);
+    let wal_directories = Arc::new(directory.wal_directories());
+    let mut resources = NodeResources {
+        options,
+        shared: SharedState::new(directory, damage.clone()),
+        wals: logs.into_iter().map(|(wal, _)| wal).collect(),
+        groups: recovered_groups,
+        tasks: tasks.clone(),
+        failed,
+        companion: None,
+        companion_jraft: Vec::new(),
+        main: None,
+    };
+
+    let starting_companion = resources.split_off_companion()?;
+    let companion = resources.companion.clone();
+    let server = start_node_thread(addr, server_options, resources, task_receiver)?;
+
+    let workers = server.workers().clone();
+    let handle = NodeHandle {
+        tasks,
+        companion,
+        server: Arc::new(Mutex::new(Some(server))),
+        failed: failure,
+        stored_groups,
+        damage,
+        wal_directories,
+    };
+
+    // The groups start only now that the node's port is open.
+    if let Some(starting_companion) = starting_companion
+        && let Err(error) = starting_companion.start_groups(dialing.clone())
+    {
+        handle.run(|node| node.stop());
+        return Err(error);
+    }
+    handle.run(move |node| node.start_groups(workers, dialing));
+    Ok(handle)
+}
+
+/// Returns a function that describes an I/O error as a failure of `what`.
+pub(crate) fn io_error(what: &str) -> impl FnOnce(io::Error) -> StartError + use<> {
+    let what = what.to_owned();
+    move |error| StartError::Io { what, error }
+}
+
+/// Opens the main write-ahead log. If a group keeps its entries, the result has their log second.
+fn open_logs(
+    directory: &mut DataDirectory,
+    wal: diwan_storage_wal::Options,
+    keeps_entries: bool,
+) -> Result<Vec<OpenLog>, StartError> {
     let path = directory.path().join("wal");
-    let wal = options.wal;
-    let keeps_entries = groups.iter().any(|group| group.keeps_entries);
     let entries = keeps_entries
         .then(|| directory.entries_directory())
         .transpose()?;
+
     // Recovery reads whole files, so open both logs concurrently.
     let logs = std::thread::scope(|scope| {
         let entries = entries.map(|path| scope.spawn(move || open_wal(path, wal)));
@@ -205,79 +298,114 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     if keeps_entries {
         directory.mark_entries_created()?;
     }
+    Ok(logs)
+}
 
-    let damage = DamageList::default();
+/// Returns the directory of a group's snapshots.
+fn group_directory(directory: &DataDirectory, group: &str) -> PathBuf {
+    directory
+        .path()
+        .join("groups")
+        .join(group_directory_name(group))
+}
+
+/// Replaces damaged snapshots with those of other members, before the groups load them.
+fn repair_snapshots(
+    options: &NodeOptions,
+    groups: &[GroupOptions],
+    directory: &DataDirectory,
+    logs: &[OpenLog],
+    damage: &DamageList,
+) -> Result<(), StartError> {
     let stored_groups = Vec::from_iter(groups.iter().map(|group| {
         let (wal, recovery) = &logs[usize::from(group.keeps_entries)];
         StoredGroup {
             options: group,
             cluster_suffix: directory.cluster().unwrap_or_default(),
-            directory: directory
-                .path()
-                .join("groups")
-                .join(group_directory_name(&group.name)),
+            directory: group_directory(directory, &group.name),
             reader: wal.reader(),
             recovery,
         }
     }));
-    integrity::repair_snapshots(&options, &stored_groups, &damage)?;
+    integrity::repair_snapshots(options, &stored_groups, damage)
+}
 
-    let mut recovered_groups: Vec<(GroupOptions, Start, _, _)> = Vec::new();
+/// Recovers the groups in order, so that each can take its first members from an earlier one.
+fn recover_groups(
+    options: &NodeOptions,
+    groups: Vec<GroupOptions>,
+    directory: &DataDirectory,
+    logs: &[OpenLog],
+) -> Result<Vec<RecoveredGroup>, StartError> {
+    let mut recovered_groups: Vec<RecoveredGroup> = Vec::new();
     for mut group in groups {
         let predecessor = recovered_groups
             .iter()
-            .find(|(predecessor, ..)| Some(&predecessor.name) == group.begins_as.as_ref());
-        let members = predecessor.and_then(|(_, start, ..)| start.members());
+            .find(|predecessor| Some(&predecessor.options.name) == group.begins_as.as_ref());
+        let members = predecessor.and_then(|predecessor| predecessor.start.members());
         if let Some(members) = members.filter(|_| !group.initial.is_empty()) {
             group.initial = Configuration::of(members.peers.clone());
             group.begins_with_all = true;
         }
 
-        let path = directory
-            .path()
-            .join("groups")
-            .join(group_directory_name(&group.name));
-        let mut older = snapshot::recover_snapshots(&path, group.keeps_entries)?;
-        let newest = older.pop();
-        let wal_id = group_id(&group.name);
-        let (wal, recovery) = &logs[usize::from(group.keeps_entries)];
+        let log = &logs[usize::from(group.keeps_entries)];
+        recovered_groups.push(recover_group(options, group, directory, log)?);
+    }
+    Ok(recovered_groups)
+}
 
-        let start = store::build_start_state(&wal.reader(), wal_id, &recovery.groups, newest)
-            .map_err(|error| StartError::Store {
-                group: group.name.clone(),
-                error,
-            })?;
+/// Reads a group's snapshots, and builds its Raft state from the newest one and the log.
+fn recover_group(
+    options: &NodeOptions,
+    group: GroupOptions,
+    directory: &DataDirectory,
+    (wal, recovery): &OpenLog,
+) -> Result<RecoveredGroup, StartError> {
+    let path = group_directory(directory, &group.name);
+    let mut older = snapshot::recover_snapshots(&path, group.keeps_entries)?;
+    let newest = older.pop();
+    let wal_id = group_id(&group.name);
 
-        // Ignore snapshots from before the start of the log, because a member could not catch up
-        // from them. The next snapshot deletes their files.
-        older.retain(|meta| meta.last.index >= start.log.compacted.index);
-        // Members catch up from the snapshot at the start of the log. A later one would make them
-        // skip entries that the state refers to.
-        if group.keeps_entries && options.snapshot_repair_timeout.is_some() {
-            integrity::add_missing_base(&start, &mut older);
-        } else if group.keeps_entries {
-            snapshot::check_complete(&path, start.log.compacted.index)?;
-        }
+    let start = store::build_start_state(&wal.reader(), wal_id, &recovery.groups, newest).map_err(
+        |error| StartError::Store {
+            group: group.name.clone(),
+            error,
+        },
+    )?;
 
-        recovered_groups.push((group, start, path, older));
+    // Ignore snapshots from before the start of the log, because a member could not catch up
+    // from them. The next snapshot deletes their files.
+    older.retain(|meta| meta.last.index >= start.log.compacted.index);
+    // Members catch up from the snapshot at the start of the log. A later one would make them
+    // skip entries that the state refers to.
+    if group.keeps_entries && options.snapshot_repair_timeout.is_some() {
+        integrity::add_missing_base(&start, &mut older);
+    } else if group.keeps_entries {
+        snapshot::check_complete(&path, start.log.compacted.index)?;
     }
 
-    let bootstraps_with_majority = |(group, start, ..): &(GroupOptions, Start, _, _)| {
-        start.members().is_none() && group.initial.peers.len() > 2 && !group.begins_with_all
+    Ok(RecoveredGroup {
+        options: group,
+        start,
+        directory: path,
+        older_snapshots: older,
+    })
+}
+
+/// Warns if an empty group could form a new cluster without a peer that still has the data.
+fn warn_about_majority_bootstrap(groups: &[RecoveredGroup]) {
+    let bootstraps_with_majority = |RecoveredGroup { options, start, .. }: &RecoveredGroup| {
+        start.members().is_none() && options.initial.peers.len() > 2 && !options.begins_with_all
     };
-    if recovered_groups.iter().any(bootstraps_with_majority) {
+    if groups.iter().any(bootstraps_with_majority) {
         tracing::warn!(
             "this node has no data and will bootstrap a new cluster with any majority of empty peers, even if another peer has data. Set raft.begin_with_all, or add nodes with --join"
         );
     }
+}
 
-    clock_exchange::resume_hold(&options.clock, directory.path());
-    let addr = match options.listen {
-        Some(addr) => addr,
-        None => resolve_own_address(&options.id)
-            .map_err(io_error("cannot resolve this node's own address"))?,
-    };
-
+/// Returns the options of the server on the node's port. Its only worker is the node's thread.
+fn node_port_options(options: &NodeOptions) -> ServerOptions {
     let mut server_options = options.server.clone();
     server_options.workers = Some(1);
     if let Some(tls) = &options.tls {
@@ -286,40 +414,17 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
             server_options.without_tls = diwan_core_net::WithoutTls::Serve;
         }
     }
+    server_options
+}
 
-    let dialing = DialOptions {
-        token: options.token.clone(),
-        tls: options.tls.as_ref().and_then(NodeTls::for_dialing),
-        jraft: recovered_groups
-            .iter()
-            .flat_map(|(group, ..)| group.jraft.clone())
-            .collect(),
-        names_node: true,
-    };
-
-    let stored = logs
-        .iter()
-        .flat_map(|(_, recovery)| recovery.groups.keys().copied());
-    let stored = stored.collect();
-
-    let (tasks, task_receiver) = mpsc::unbounded_channel();
-    let (failed, failure) = watch::channel(None);
-    let wal_directories = Arc::new(directory.wal_directories());
-    let mut resources = NodeResources {
-        options,
-        shared: SharedState::new(directory, damage.clone()),
-        wals: logs.into_iter().map(|(wal, _)| wal).collect(),
-        groups: recovered_groups,
-        tasks: tasks.clone(),
-        failed,
-        companion: None,
-        companion_jraft: Vec::new(),
-        main: None,
-    };
-
-    let starting = resources.split_off_companion()?;
-    let companion = resources.companion.clone();
-
+/// Starts the server at `addr`, and waits until its worker has created the node.
+fn start_node_thread(
+    addr: SocketAddr,
+    server_options: ServerOptions,
+    resources: NodeResources,
+    task_receiver: mpsc::UnboundedReceiver<Task>,
+) -> Result<Server, StartError> {
+    // The node cannot move between threads, so the worker creates it together with its handler.
     let (started_sender, started_receiver) = std_mpsc::channel();
     let startup = Mutex::new(Some((resources, task_receiver, started_sender)));
     let factory: HandlerFactory = Arc::new(move || {
@@ -347,26 +452,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     started_receiver.recv().map_err(|_| {
         io_error("the node's thread")(std::io::Error::other("exited unexpectedly"))
     })??;
-
-    let workers = server.workers().clone();
-    let handle = NodeHandle {
-        tasks,
-        companion,
-        server: Arc::new(Mutex::new(Some(server))),
-        failed: failure,
-        stored_groups: stored,
-        damage,
-        wal_directories,
-    };
-
-    if let Some(Err(error)) =
-        starting.map(|companion_start| companion_start.start_groups(dialing.clone()))
-    {
-        handle.run(|node| node.stop());
-        return Err(error);
-    }
-    handle.run(move |node| node.start_groups(workers, dialing));
-    Ok(handle)
+    Ok(server)
 }
 
 /// Resolves this node's own name, retrying for a limited time.

@@ -86,6 +86,8 @@ impl Stopped {
     ///
     /// Fails if the directory already has logs, belongs to another node or is in use.
     pub fn begin(path: &Path, node: &PeerId) -> Result<Self, StartError> {
+        // An unfinished copy may have been made for another node. Lock it under that name, and
+        // rename it below.
         let owner = crate::node_of(path);
         let is_new = owner.is_none();
         let previous_owner = owner.filter(|_| crate::is_half_copied(path));
@@ -448,7 +450,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("data");
         let node: PeerId = "127.0.0.1:1".parse().unwrap();
-        let half_copied = |error| {
+        let is_half_copied_error = |error| {
             let is_half_copied =
                 |error: &DirectoryError| matches!(error, DirectoryError::HalfCopied(_));
             matches!(error, StartError::Directory(error) if is_half_copied(&error))
@@ -459,6 +461,7 @@ mod tests {
             Err(StartError::Directory(DirectoryError::NoNode(_)))
         ));
 
+        // An interrupted copy cannot be opened.
         let mut interrupted = Stopped::begin(&path, &node).unwrap();
         let snapshot_end = LogId { term: 2, index: 6 };
         interrupted.begin_log(GROUP, 4, LogId::default()).unwrap();
@@ -467,8 +470,9 @@ mod tests {
             .unwrap();
         interrupted.synced().unwrap();
         drop(interrupted);
-        assert!(Stopped::open(&path).is_err_and(half_copied));
+        assert!(Stopped::open(&path).is_err_and(is_half_copied_error));
 
+        // A second attempt replaces it with a snapshot and two entries.
         let mut copy = Stopped::begin(&path, &node).unwrap();
         let members = Configuration::of(vec![node.clone()]);
         let meta = SnapshotMeta {
@@ -499,6 +503,7 @@ mod tests {
         io::Read::read_to_string(&mut state, &mut text).unwrap();
         assert_eq!((stored_meta, &*text), (&meta, "state"));
 
+        // An unknown log is empty, and a finished directory accepts no further copy.
         assert!(copied.log("stock").unwrap().members().is_none());
         drop(copied);
         assert!(matches!(

@@ -86,6 +86,7 @@ impl Node {
             return watch.next_deadline();
         }
 
+        // After a membership change, collect again the nodes that share a group with this one.
         if now >= watch.refresh_at {
             (watch.refresh_at, watch.refreshed_at) = (Time::NEVER, now);
             let own_node = node_of(&self.id);
@@ -104,8 +105,8 @@ impl Node {
             watch = self.watch.borrow_mut();
         }
 
-        let (to_ping, silent) = watch.liveness.advance(now);
-        if !silent.is_empty() {
+        let (to_ping, unresponsive) = watch.liveness.advance(now);
+        if !unresponsive.is_empty() {
             // A node that cannot open connections still responds to pings, but cannot tell its
             // quiescent followers that it has stepped down. They wake up as if it had restarted.
             watch.incarnation = watch.incarnation.wrapping_add(1);
@@ -115,8 +116,8 @@ impl Node {
         let timeout = watch.timeout;
         drop(watch);
 
-        if !silent.is_empty() {
-            let names: Vec<String> = silent.iter().map(PeerId::to_string).collect();
+        if !unresponsive.is_empty() {
+            let names: Vec<String> = unresponsive.iter().map(PeerId::to_string).collect();
             tracing::info!(node = %self.id, silent = ?names, "nodes are not responding to pings");
             self.notify_groups_of_liveness();
         }

@@ -100,6 +100,8 @@ async fn commit_window(nodes: &[NodeHandle], keep: u8, text: &str) -> Vec<u64> {
     .await
 }
 
+/// Takes a snapshot of everything that the node has applied, and returns the number of entries that
+/// remain in its log.
 async fn snapshot_and_count_entries(node: &NodeHandle) -> u64 {
     let request_snapshot = async || {
         node.of(GROUP).run(|node| node.snapshot(GROUP));
@@ -119,6 +121,56 @@ async fn read_entry_text(log: &EntryReader, index: u64) -> String {
     String::from_utf8(data[1..].to_vec()).unwrap()
 }
 
+/// Tries to start a member that is expected to fail, and returns its error message.
+fn start_error(root: &Path, id: &PeerId, ids: &[PeerId]) -> String {
+    let group = GroupOptions {
+        keeps_entries: true,
+        ..counter_group(GROUP, ids)
+    };
+    let options = NodeOptions::new(id.clone(), root.join(id.port().to_string()));
+    let started = diwan_storage_runtime::start(options, vec![group]);
+    started.map(drop).unwrap_err().to_string()
+}
+
+/// Empties the window, and waits until every node has deleted the entry at `index`.
+async fn release_and_wait_for_deletion(nodes: &[NodeHandle], index: u64) {
+    commit_window(nodes, 0, "").await;
+    for node in nodes {
+        while snapshot_and_count_entries(node).await > 1 {
+            commit_window(nodes, 0, "").await;
+        }
+
+        // The status reports a truncation before the disk thread has written it.
+        let log = node.entries(GROUP).await.unwrap();
+        eventually_async("the entry to be deleted", async || {
+            log.read(index).unwrap().is_none()
+        })
+        .await;
+    }
+}
+
+/// Waits until the group has a leader and every member can vote. Returns the leader's position.
+async fn wait_for_leader_and_voters(nodes: &[NodeHandle]) -> usize {
+    // A member that started empty cannot vote until it has caught up.
+    eventually_async("a leader and three voters", async || {
+        let mut members = Vec::new();
+        for node in nodes {
+            members.push(node.metrics().await.unwrap().groups.remove(0));
+        }
+
+        let can_vote = |metrics: &GroupMetrics| {
+            metrics.status.applied > 0 && metrics.status.catching_up_to.is_none()
+        };
+        match members.iter().position(|metrics| metrics.leading) {
+            Some(leader) if members.iter().all(can_vote) => Ok(leader),
+            _ => Err(members),
+        }
+    })
+    .await
+}
+
+/// The state refers to the latest 50 entries. They must stay readable on every member, although the
+/// snapshots cover them.
 #[tokio::test]
 async fn referenced_entries_survive_snapshots_restarts_and_joins() {
     let root = tempfile::tempdir().unwrap();
@@ -128,16 +180,17 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
         .map(|id| start_member(root.path(), id, &ids))
         .collect();
 
-    let mut kept = Vec::new();
+    // Two of three members commit the texts "0" to "199", and take a snapshot every 20 entries.
+    let mut window = Vec::new();
     for number in 0..200 {
-        kept = commit_window(&nodes, 50, &number.to_string()).await;
+        window = commit_window(&nodes, 50, &number.to_string()).await;
         if number % 20 == 10 {
             for node in &nodes {
                 snapshot_and_count_entries(node).await;
             }
         }
     }
-    assert_eq!(kept.len(), 50);
+    assert_eq!(window.len(), 50);
 
     for node in &nodes {
         // The log is compacted but still has all needed entries.
@@ -149,49 +202,32 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
     nodes.push(start_member(root.path(), &ids[2], &ids));
     nodes[0].stop().await;
     nodes[0] = start_member(root.path(), &ids[0], &ids);
-    let newest = commit_window(&nodes, 50, "200").await;
-    assert_eq!(newest[..49], kept[1..]);
+    let next_window = commit_window(&nodes, 50, "200").await;
+    assert_eq!(next_window[..49], window[1..]);
 
+    // Every member, including the new one, can read the texts "151" to "200".
     for node in &nodes {
         let log = node.entries(GROUP).await.unwrap();
-        for (number, index) in (151..).zip(&newest) {
+        for (number, index) in (151..).zip(&next_window) {
             assert_eq!(read_entry_text(&log, *index).await, number.to_string());
         }
+
+        // An index beyond the log, and a group that does not keep its entries, yield nothing.
         assert!(log.read(1 << 40).unwrap().is_none());
         assert!(node.entries("other").await.is_none());
     }
 
     // Entries that are no longer needed are deleted.
-    commit_window(&nodes, 0, "").await;
-    for node in &nodes {
-        while snapshot_and_count_entries(node).await > 1 {
-            commit_window(&nodes, 0, "").await;
-        }
-        // The status reports a truncation before the disk thread has written it.
-        let log = node.entries(GROUP).await.unwrap();
-        eventually_async("the entry to be deleted", async || {
-            log.read(kept[0]).unwrap().is_none()
-        })
-        .await;
-    }
+    release_and_wait_for_deletion(&nodes, window[0]).await;
 
     for node in &nodes {
         node.stop().await;
     }
 
+    // A node that has lost the log of its retained entries must not start.
     std::fs::remove_dir_all(root.path().join(ids[0].port().to_string()).join("entries")).unwrap();
-    let options = NodeOptions::new(ids[0].clone(), root.path().join(ids[0].port().to_string()));
-    let kept = GroupOptions {
-        keeps_entries: true,
-        ..counter_group(GROUP, &ids)
-    };
-    let error = diwan_storage_runtime::start(options, vec![kept])
-        .map(drop)
-        .unwrap_err();
-    assert!(
-        error.to_string().contains("its write-ahead log is missing"),
-        "{error}"
-    );
+    let error = start_error(root.path(), &ids[0], &ids);
+    assert!(error.contains("its write-ahead log is missing"), "{error}");
 }
 
 #[tokio::test]
@@ -201,6 +237,7 @@ async fn new_member_catches_up_from_restarted_members() {
     let start = |id: &PeerId| start_member(root.path(), id, &ids);
     let mut nodes: Vec<NodeHandle> = ids[..2].iter().map(start).collect();
 
+    // Two of three members commit 60 entries, and compact their logs.
     for number in 0..60 {
         commit_window(&nodes, 5, &number.to_string()).await;
         if number % 10 == 9 {
@@ -210,11 +247,13 @@ async fn new_member_catches_up_from_restarted_members() {
         }
     }
 
+    // Both restart, and the third joins without any data.
     for node in &nodes {
         node.stop().await;
     }
     nodes = ids.iter().map(start).collect();
 
+    // It receives the entries that the state refers to, which have the texts "56" to "60".
     let newest = commit_window(&nodes, 5, "60").await;
     let log = nodes[2].entries(GROUP).await.unwrap();
     for (number, index) in (56..).zip(&newest) {
@@ -228,6 +267,8 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
     let ids = free_peer_ids("127.0.0.1", 1);
     let nodes = [start_member(root.path(), &ids[0], &ids)];
 
+    // Take a snapshot every 10 entries. The state refers to the latest 35, so several snapshots are
+    // kept, and the log begins at the oldest of them.
     for number in 0..60 {
         commit_window(&nodes, 35, &number.to_string()).await;
         if number % 10 == 9 {
@@ -238,23 +279,27 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
     // This entry makes the last truncation durable.
     commit_window(&nodes, 35, "60").await;
     let metrics = nodes[0].metrics().await.unwrap();
-    let base = format!("{:020}", metrics.groups[0].status.compacted.index);
+    let log_start = format!("{:020}", metrics.groups[0].status.compacted.index);
     nodes[0].stop().await;
 
+    // Find that base snapshot, and two later ones other than the newest.
     let data = root.path().join(ids[0].port().to_string());
     let snapshots = data.join("groups").join(GROUP).read_dir().unwrap();
     let mut snapshots = Vec::from_iter(snapshots.map(|entry| entry.unwrap().path()));
     snapshots.sort();
-    let is_base = |path: &PathBuf| path.to_str().unwrap().ends_with(&base);
-    let base = snapshots.iter().position(is_base).unwrap();
-    let [first, second, third, _, ..] = &snapshots[base..] else {
+    let is_base = |path: &PathBuf| path.to_str().unwrap().ends_with(&log_start);
+    let base_position = snapshots.iter().position(is_base).unwrap();
+    let [base, second, third, _newest, ..] = &snapshots[base_position..] else {
         panic!("{snapshots:?}");
     };
 
+    // Leave what an interrupted deletion would: a missing list, missing data and an empty
+    // directory.
     std::fs::remove_file(second.join("list")).unwrap();
     std::fs::remove_file(third.join("data")).unwrap();
-    std::fs::create_dir(first.with_file_name("snapshot-00000000000000000001")).unwrap();
+    std::fs::create_dir(base.with_file_name("snapshot-00000000000000000001")).unwrap();
 
+    // The node still starts, and can read the oldest of its 35 entries.
     let nodes = [start_member(root.path(), &ids[0], &ids)];
     let newest = commit_window(&nodes, 35, "61").await;
     let log = nodes[0].entries(GROUP).await.unwrap();
@@ -262,13 +307,9 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
     drop(log);
     nodes[0].stop().await;
 
-    std::fs::remove_file(first.join("data")).unwrap();
-    let kept = GroupOptions {
-        keeps_entries: true,
-        ..counter_group(GROUP, &ids)
-    };
-    let started = diwan_storage_runtime::start(NodeOptions::new(ids[0].clone(), data), vec![kept]);
-    let error = started.map(drop).unwrap_err().to_string();
+    // An incomplete base snapshot prevents the start, because members could not catch up from it.
+    std::fs::remove_file(base.join("data")).unwrap();
+    let error = start_error(root.path(), &ids[0], &ids);
     assert!(error.contains("some of its files are missing"), "{error}");
 }
 
@@ -319,41 +360,30 @@ async fn a_blocked_entries_thread_stops_no_other_group_and_loses_its_leadership(
             .map(|id| start_member_with_threads(root.path(), id, &ids, true)),
     );
 
-    // A member that started empty cannot vote until it has caught up.
-    let leader = eventually_async("a leader and three voters", async || {
-        let mut kept = Vec::new();
-        for node in &nodes {
-            kept.push(node.metrics().await.unwrap().groups.remove(0));
-        }
-        let can_vote = |metrics: &GroupMetrics| {
-            metrics.status.applied > 0 && metrics.status.catching_up_to.is_none()
-        };
-        match kept.iter().position(|metrics| metrics.leading) {
-            Some(leader) if kept.iter().all(can_vote) => Ok(leader),
-            _ => Err(kept),
-        }
-    })
-    .await;
-
+    // Block the thread of the leader's retained group, until `release` is used.
+    let leader = wait_for_leader_and_voters(&nodes).await;
     nodes.swap(0, leader);
     let (release, released) = std::sync::mpsc::channel::<()>();
     nodes[0].of(GROUP).run(move |_| released.recv().unwrap());
 
+    // The group's heartbeats stop, so the other two members elect a leader.
     let is_leader = async |node: &NodeHandle| node.metrics().await.unwrap().groups[0].leading;
     eventually_async("another leader", async || {
         is_leader(&nodes[1]).await || is_leader(&nodes[2]).await
     })
     .await;
 
-    let kept = commit_window(&nodes[1..], 1, "while blocked").await;
+    // They can commit, and the blocked node still commits in the group on its main thread.
+    let window = commit_window(&nodes[1..], 1, "while blocked").await;
     eventually_async("a commit in the other group", async || {
         nodes[0].propose("other", "x".into()).await
     })
     .await;
 
+    // The released node catches up.
     release.send(()).unwrap();
     let log = nodes[0].entries(GROUP).await.unwrap();
-    assert_eq!(read_entry_text(&log, kept[0]).await, "while blocked");
+    assert_eq!(read_entry_text(&log, window[0]).await, "while blocked");
     for node in &nodes {
         node.stop().await;
     }

@@ -54,12 +54,14 @@ async fn member_installs_and_restores_a_multi_file_snapshot() {
     let ids = free_peer_ids("127.0.0.1", 3);
     let options = || -> GroupOptions {
         let mut group = counter_group("files", &ids);
-        (group.plain, group.snapshot_files) = (true, true);
+        group.plain = true;
+        group.snapshot_files = true;
         group.snapshot_keep_entries = 0;
         group.machine = Box::new(|| Box::new(MultiFileMachine::default()));
         group
     };
 
+    // Two of three members commit five commands, and compact their logs completely.
     let mut nodes: Vec<TestNode> = ids[..2]
         .iter()
         .map(|id| TestNode::start(id, vec![options()], |_| {}))
@@ -78,11 +80,12 @@ async fn member_installs_and_restores_a_multi_file_snapshot() {
             .await;
     }
 
+    // The third member can catch up only through the snapshot.
     let data = tempfile::tempdir().unwrap();
     let path = data.path().join("data");
     let start = || {
-        TestNode::start(&ids[2], vec![options()], |metrics| {
-            metrics.data = path.clone()
+        TestNode::start(&ids[2], vec![options()], |node_options| {
+            node_options.data = path.clone()
         })
     };
     nodes.push(start());
@@ -90,8 +93,8 @@ async fn member_installs_and_restores_a_multi_file_snapshot() {
         .wait_for_metrics("its state", |metrics| metrics.groups[0].status.applied > 5)
         .await;
 
-    let installed = nodes[2].metrics().await.groups[0].status.counters;
-    assert_eq!(installed.snapshots_installed, 1);
+    let counters = nodes[2].metrics().await.groups[0].status.counters;
+    assert_eq!(counters.snapshots_installed, 1);
     assert_eq!(commit_on_any(&nodes, "files").await, 6);
 
     // After a restart, the node recovers from the fetched snapshot.

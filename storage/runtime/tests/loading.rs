@@ -17,6 +17,8 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
         vec![slow, counter_group("other", &ids)]
     };
 
+    // Two of three members commit ten commands, and compact their logs completely. The metrics sort
+    // the groups by name, so `other` is group 0 and `slow` is group 1.
     let mut nodes: Vec<TestNode> = ids[..2]
         .iter()
         .map(|id| TestNode::start(id, groups(), |_| {}))
@@ -37,31 +39,34 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
         .await;
     }
 
+    // The third member fetches the snapshot, and blocks while loading it.
     let (slow, event_receiver, finish_load) = diwan_testkit::SlowMachine::new();
     let mut with_slow = groups();
     with_slow[0].machine = Box::new(|| Box::new(slow));
     nodes.push(TestNode::start(&ids[2], with_slow, |_| {}));
-    let late = &nodes[2];
-    late.wait_for_metrics("loading", |metrics| metrics.groups[1].snapshot_loading)
+    let late_node = &nodes[2];
+    late_node
+        .wait_for_metrics("loading", |metrics| metrics.groups[1].snapshot_loading)
         .await;
 
     // Meanwhile the node applies another group's commands, and the loading group gets a new leader.
     let count = commit_on_any(&nodes, "other").await;
-    late.wait_for_metrics("the other group's commands", |metrics| {
-        metrics.groups[0].status.applied > count
-    })
-    .await;
+    late_node
+        .wait_for_metrics("the other group's commands", |metrics| {
+            metrics.groups[0].status.applied > count
+        })
+        .await;
 
-    let leader =
+    let leader_of =
         |metrics: &diwan_storage_runtime::NodeMetrics| metrics.groups[1].status.leader.clone();
-    let old_leader = leader(&late.metrics().await);
+    let old_leader = leader_of(&late_node.metrics().await);
     let new_leader: PeerId = ids[..2]
         .iter()
         .find(|id| Some(*id) != old_leader.as_ref())
         .unwrap()
         .clone();
     eventually_async("the leadership transfer", async || {
-        let current = leader(&late.metrics().await);
+        let current = leader_of(&late_node.metrics().await);
         if current.as_ref() == Some(&new_leader) {
             return Ok(());
         }
@@ -75,23 +80,30 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
     })
     .await;
 
-    late.handle.run(|node| node.snapshot("slow"));
-    assert_eq!(late.metrics().await.groups[1].status.applied, 0);
+    // A snapshot request during the load is harmless, and nothing has been applied yet.
+    late_node.handle.run(|node| node.snapshot("slow"));
+    assert_eq!(late_node.metrics().await.groups[1].status.applied, 0);
 
+    // After the load, the group continues at the eleventh command.
     finish_load.send(()).unwrap();
-    late.wait_for_metrics("its own state", |metrics| {
-        metrics.groups[1].status.applied > 10
-    })
-    .await;
+    late_node
+        .wait_for_metrics("its own state", |metrics| {
+            metrics.groups[1].status.applied > 10
+        })
+        .await;
     let count = commit_on_any(&nodes, "slow").await;
     assert_eq!(count, 11);
 
+    // The state machine learned of the new leader before the event of the restore.
     let events: Vec<Event> = event_receiver.try_iter().collect();
-    let follows = events.iter().rposition(
-        |event| matches!(event, Event::Following { leader, .. } if *leader == new_leader.to_string()),
-    );
-    let restored = events
+    let following_position = events.iter().rposition(
+|event| matches!(event, Event::Following { leader, .. } if *leader == new_leader.to_string()),
+);
+    let restored_position = events
         .iter()
         .position(|event| matches!(event, Event::Restored { .. }));
-    assert!(follows.is_some() && follows < restored, "{events:?}");
+    assert!(
+        following_position.is_some() && following_position < restored_position,
+        "{events:?}"
+    );
 }

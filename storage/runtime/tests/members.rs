@@ -135,6 +135,7 @@ impl Handler for BatchCollector {
 
 #[tokio::test]
 async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
+    // The test plays the leader of a group of two, and sends its requests directly.
     let root = tempfile::tempdir().unwrap();
     let own_id = free_peer();
     let leader = free_peer();
@@ -160,6 +161,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
         })
     };
 
+    // The data does not match the checksum, so the entry is rejected (EINVAL) and not appended.
     entry.checksum = Some(valid_checksum);
     let Message::ErrorResponse(error) = send_request(&client, &append(&entry, b"hellp"))
         .await
@@ -178,6 +180,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
     let counters = node_metrics(&node).await;
     assert_eq!((counters.damaged_entries, counters.malformed), (1, 0));
 
+    // The intact entry is accepted.
     let Message::AppendEntriesResponse(response) = send_request(&client, &append(&entry, b"hello"))
         .await
         .unwrap()
@@ -188,38 +191,13 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
     assert_eq!(default_group_status(&node).await.last.index, 1);
 
     // Send the corrupt entry in a batch, as Diwan nodes do. The sender also gets an error.
-    let (item_sender, mut responses) = tokio::sync::mpsc::unbounded_channel();
-    let handler: HandlerFactory = Arc::new(move || Rc::new(BatchCollector(item_sender.clone())));
-    let options = ClientOptions {
-        handler: Some(handler),
-        ..ClientOptions::default()
-    };
-    let client = Client::connect(socket_address(&own_id), options).unwrap();
-
     entry.checksum = Some(valid_checksum ^ 1);
     let mut content = Vec::new();
     let group = diwan_storage_wal::GroupId(77);
     let pushed = batch::append_item(&mut content, Token(5), group, &append(&entry, b"hello"));
     assert!(pushed);
 
-    eventually_async("a connection", async || {
-        client.state() == PeerState::Connected
-    })
-    .await;
-    client
-        .peer()
-        .oneway(|frame, id| {
-            let mut writer =
-                FrameWriter::begin(frame, Head::oneway(id, 1), batch::CLASS.as_bytes());
-            writer.content().extend_from_slice(&content);
-            writer
-                .finish()
-                .map_err(|error| CallError::Unsendable(error.to_string()))
-        })
-        .unwrap();
-
-    let item = tokio::time::timeout(wait_timeout(), responses.recv()).await;
-    let item = item.unwrap().unwrap();
+    let item = exchange_batch(&own_id, &content).await;
     assert_eq!((item.token, item.group), (Token(5), group));
     let Message::AppendEntriesResponse(response) = item.message else {
         panic!("another answer")
@@ -227,6 +205,36 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
     assert_eq!(response.error_response.unwrap().error_code, 1015);
     assert_eq!(node_metrics(&node).await.damaged_entries, 2);
     node.stop().await;
+}
+
+/// Sends a batch to the node on a new connection, and returns the first item of its response.
+async fn exchange_batch(node: &PeerId, content: &[u8]) -> batch::BatchItem {
+    let (item_sender, mut responses) = tokio::sync::mpsc::unbounded_channel();
+    let handler: HandlerFactory = Arc::new(move || Rc::new(BatchCollector(item_sender.clone())));
+    let options = ClientOptions {
+        handler: Some(handler),
+        ..ClientOptions::default()
+    };
+    let client = Client::connect(socket_address(node), options).unwrap();
+    eventually_async("a connection", async || {
+        client.state() == PeerState::Connected
+    })
+    .await;
+
+    client
+        .peer()
+        .oneway(|frame, id| {
+            let mut writer =
+                FrameWriter::begin(frame, Head::oneway(id, 1), batch::CLASS.as_bytes());
+            writer.content().extend_from_slice(content);
+            writer
+                .finish()
+                .map_err(|error| CallError::Unsendable(error.to_string()))
+        })
+        .unwrap();
+
+    let item = tokio::time::timeout(wait_timeout(), responses.recv()).await;
+    item.unwrap().unwrap()
 }
 
 #[tokio::test]
@@ -246,6 +254,7 @@ async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
         start(options, groups.into()).unwrap()
     };
 
+    // Two of three members commit much more than the cache can hold.
     let first = start_member(&peers[0]);
     let second = start_member(&peers[1]);
     for group in GROUPS {
@@ -264,6 +273,7 @@ async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
         assert!(counters.cache_trims > 0);
     }
 
+    // The third member needs entries that have left the cache, and must also stay within its limit.
     let third = start_member(&peers[2]);
     for group in GROUPS {
         eventually_async("the late member to catch up", async || {
@@ -312,11 +322,13 @@ async fn pending_proposals_are_limited_across_all_groups() {
         .await
         .unwrap();
 
+    // Only the two proposals beyond the limit have completed, by being rejected.
     assert_eq!(
         outcomes,
         [Err(ProposalError::Busy), Err(ProposalError::Busy)]
     );
 
+    // Once the others have finished, there is capacity again.
     eventually_async("both proposals to finish", async || {
         node_metrics(&node).await.held.proposals == 0
     })
@@ -387,6 +399,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
         start(options, vec![group]).unwrap()
     };
 
+    // Two of three members commit entries, and compact their logs completely.
     let first = start_member(&peers[0]);
     let second = start_member(&peers[1]);
     let leader = wait_for_leader(&[&first, &second], GROUP).await;
@@ -408,6 +421,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
         .await;
     }
 
+    // Both snapshots are corrupt, so the third member rejects its download and keeps nothing of it.
     peers[..2]
         .iter()
         .for_each(|peer| toggle_snapshot_corruption(root.path(), peer));
@@ -421,6 +435,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
     .await;
     assert_eq!(default_group_status(&third).await.applied, 0);
 
+    // Once they are intact again, it installs one. The senders have throttled the transfer.
     peers[..2]
         .iter()
         .for_each(|peer| toggle_snapshot_corruption(root.path(), peer));
@@ -446,14 +461,14 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
     // A starting node verifies the checksum while it loads the snapshot.
     let copy = root.path().join("copy").join(peers[2].port().to_string());
     copy_directory(&root.path().join(peers[2].port().to_string()), &copy);
-    let start_member = || {
+    let start_copy = || {
         let mut options = NodeOptions::new(peers[2].clone(), copy.clone());
         options.listen = Some(socket_address(&free_peer()));
         start(options, vec![group_options(&[])])
     };
 
     toggle_snapshot_corruption(&root.path().join("copy"), &peers[2]);
-    match start_member() {
+    match start_copy() {
         Err(StartError::Snapshot { what, .. }) => {
             assert!(what.contains("data has checksum crc32c:"), "{what}");
         }
@@ -462,7 +477,7 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
     }
 
     toggle_snapshot_corruption(&root.path().join("copy"), &peers[2]);
-    let third = start_member().unwrap();
+    let third = start_copy().unwrap();
     assert!(default_group_status(&third).await.applied >= last);
     third.stop().await;
 }

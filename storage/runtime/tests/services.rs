@@ -40,6 +40,7 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
     )
     .await;
 
+    // The service echoes from another thread. For "fail" it drops the reply, which is an error.
     let handler = |content: Bytes, reply: diwan_storage_runtime::ServiceReply| {
         if &content[..] == b"fail" {
             return drop(reply);
@@ -50,12 +51,14 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
         });
     };
     server.handle.serve(CLASS, Arc::new(handler));
+    // This round trip ensures that the node has registered the service.
     server.handle.ask(|_| ()).await.unwrap();
 
     assert_eq!(call("hello").await.unwrap(), "hello");
     let error = call("fail").await.unwrap_err().to_string();
     assert!(error.starts_with("status"), "{error}");
 
+    // A connection without the token handshake does not reach the service.
     let unauthenticated = connect_without_handshake(server.addr(), ClientOptions::default());
     let response = support::call_class(&unauthenticated, CLASS, b"hello")
         .await
@@ -65,6 +68,7 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
         .wait_for_metrics("the stranger counts", |metrics| metrics.untokened == 1)
         .await;
 
+    // A call to a node that is not running is reported as not sent.
     let unreachable_node = free_peer_ids("127.0.0.1", 1).remove(0);
     let content = Bytes::new();
     let pending = caller

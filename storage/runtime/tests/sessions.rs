@@ -114,6 +114,8 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
         .map(|id| start_member(id, &members, data.path()))
         .collect();
 
+    // Each round adds a number with at least two attempts. The sum shows that it was added only
+    // once.
     let mut sequences = Sequences::new(open_client_session(&nodes).await);
     let mut sum = 0;
     let mut attempts = 0;

@@ -44,6 +44,7 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
     let (chain, key, ca) = write_certificates(&directory.path().join("ours"), "127.0.0.1");
     let tls = NodeTls::from_files(&chain, &key, &ca, true).unwrap();
 
+    // Members and operators with the cluster's certificate can connect.
     let ids = free_peer_ids("127.0.0.1", 3);
     let nodes: Vec<TestNode> = ids
         .iter()
@@ -75,6 +76,8 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
     let tls_failures = |stats: &diwan_core_net::Stats| stats.tls_failed.load(Relaxed);
     let failures_at_start = tls_failures(&stats);
 
+    // Three clients cannot: one without TLS, one without a certificate, and one that trusts another
+    // CA.
     let (_, _, other_ca) = write_certificates(&directory.path().join("theirs"), "127.0.0.1");
     let without_certificate = ClientTls::from_files(&ca, "127.0.0.1", None).unwrap();
     let from_other_ca = ClientTls::from_files(&other_ca, "127.0.0.1", None).unwrap();
@@ -99,6 +102,7 @@ async fn mutual_tls_admits_only_certificates_of_the_cluster_ca() {
         .await;
     }
 
+    // The cluster is unaffected.
     assert!(tls_failures(&stats) >= failures_at_start + 3);
     assert_eq!(commit_on_any(&nodes, "g").await, 2);
 }

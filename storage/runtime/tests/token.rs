@@ -32,6 +32,8 @@ fn sample_requests(group: &str, to: &PeerId) -> Vec<Message> {
     let group_id = group.to_owned();
     let server_id = "127.0.0.1:9".to_owned();
     let peer_id = to.to_string();
+
+    // The high terms would depose the leader if a request were accepted.
     vec![
         Message::RequestVoteRequest(RequestVoteRequest {
             group_id: group_id.clone(),
@@ -113,6 +115,7 @@ async fn nodes_with_the_same_token_commit_and_operators_need_it() {
 
         let mut without_token = CliClient::new(wait_timeout(), None, None).unwrap();
         let error = without_token.leader("g", &ids[..1]).await.unwrap_err();
+        // 1016 is JRaft's EACCES.
         assert!(error.to_string().contains("(1016)"), "{error}");
 
         let mut with_wrong_token = CliClient::new(
@@ -210,6 +213,7 @@ async fn listed_jraft_member_participates_without_a_token() {
 #[tokio::test]
 async fn jraft_requests_are_accepted_only_for_groups_that_list_the_address() {
     let ids = free_peer_ids("127.0.0.1", 1);
+    // Only the group `open` accepts JRaft requests from this host without the token.
     let mut open = counter_group("open", &ids);
     open.jraft = vec!["127.0.0.1".parse().unwrap()];
     let groups = vec![open, counter_group("closed", &ids)];
@@ -238,7 +242,8 @@ async fn jraft_requests_are_accepted_only_for_groups_that_list_the_address() {
     assert_eq!(response_error_code(&pong), Some(0));
     assert_eq!(nodes[0].metrics().await.untokened, 0);
 
-    let about_group = |message: &Message| {
+    // Every request that names the other group is rejected, and does not change its term.
+    let names_group = |message: &Message| {
         !matches!(
             message,
             Message::PingRequest(_) | Message::GetFileRequest(_)
@@ -248,7 +253,7 @@ async fn jraft_requests_are_accepted_only_for_groups_that_list_the_address() {
     let closed_requests = sample_requests("closed", &ids[0]);
     let closed_requests: Vec<&Message> = closed_requests
         .iter()
-        .filter(|item| about_group(item))
+        .filter(|item| names_group(item))
         .collect();
     for message in &closed_requests {
         assert_eq!(
@@ -324,6 +329,7 @@ async fn recorded_handshake_cannot_be_replayed_on_another_connection() {
     )];
     commit_on_any(&nodes, "g").await;
 
+    // A member performs the handshake, and is admitted only after its proof.
     let member = connect_without_handshake(nodes[0].addr(), ClientOptions::default());
     let to = ids[0].to_string();
     let mut dialer = hello::Dialer::new(cluster_token(SECRET).unwrap(), &to, [7; 32]);

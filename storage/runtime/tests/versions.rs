@@ -112,7 +112,7 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
     let path = |id: &PeerId| data.path().join(id.port().to_string());
     let sums: Vec<Arc<AtomicU64>> = ids.iter().map(|_| Arc::default()).collect();
 
-    let machine = |index: usize, supported_version| -> GroupOptions {
+    let group_options = |index: usize, supported_version| -> GroupOptions {
         let sum = sums[index].clone();
         sum.store(0, Relaxed);
         let mut group = counter_group(GROUP, &ids);
@@ -128,7 +128,7 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
     let start = |index: usize, supported_version| {
         TestNode::start(
             &ids[index],
-            vec![machine(index, supported_version)],
+            vec![group_options(index, supported_version)],
             |options| options.data = path(&ids[index]),
         )
     };
@@ -139,6 +139,8 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
         }
     };
 
+    // Upgrade the nodes one at a time. Until the last one, a command adds 1, even under an upgraded
+    // leader.
     let mut nodes: Vec<TestNode> = (0..3).map(|index| start(index, 1)).collect();
     wait_until_all_can_vote(&nodes).await;
     for (index, id) in ids.iter().enumerate() {
@@ -152,9 +154,11 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
         }
     }
 
+    // Now the log's version rises, and a command adds 1000.
     while commit_on_any(&nodes, GROUP).await == 1 {}
     assert_eq!(commit_on_any(&nodes, GROUP).await, 1000);
 
+    // All nodes have switched at the same entry, so their sums agree.
     let mut last_index = 0;
     for node in &nodes {
         last_index = last_index.max(node.metrics().await.groups[0].status.last.index);
@@ -181,6 +185,6 @@ async fn new_version_takes_effect_after_the_last_node_is_upgraded() {
     nodes[1].handle.stop().await;
 
     let options = NodeOptions::new(ids[1].clone(), path(&ids[1]));
-    let restart = diwan_storage_runtime::start(options, vec![machine(1, 1)]);
+    let restart = diwan_storage_runtime::start(options, vec![group_options(1, 1)]);
     assert!(matches!(restart, Err(StartError::Version { .. })));
 }

@@ -164,7 +164,10 @@ struct ServiceMachine<S: Service> {
 }
 
 impl<S: Service> ServiceMachine<S> {
+    /// Applies the commands of one log entry, archives what they finish, and publishes their
+    /// effects and events. Returns the encoded responses.
     fn apply_entry(&mut self, entry: Command<'_>, wall: Option<WallTime>) -> Bytes {
+        // An entry that repairs the clock has no commands, and acts as a tick.
         let commands = if wall.is_some_and(|wall| wall.is_repair) {
             vec![S::tick()]
         } else {
@@ -201,6 +204,7 @@ impl<S: Service> ServiceMachine<S> {
         }
         drop(state);
 
+        // Publish the entry's time for readers.
         self.state.0.now_us.store(entry.time.0, Relaxed);
         self.state.0.is_dated.store(wall.is_some(), Relaxed);
         if let Some(wall) = wall {
@@ -209,6 +213,7 @@ impl<S: Service> ServiceMachine<S> {
         }
 
         self.state.0.changed.notify_waiters();
+        // Only the leader performs effects. Every replica reports events.
         if self.is_leader && !output.effects.is_empty() {
             self.state.send_signal(Signal::Effects(output.effects));
         }

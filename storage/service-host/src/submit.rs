@@ -121,6 +121,7 @@ impl<S: Service> Submitter<S> {
             };
             self.0.send((commands, waiter)).map_err(|_| stopped())?;
 
+            // A failed attempt returns the commands for the next one.
             let error;
             (error, commands) = match outcome.await.map_err(|_| stopped())? {
                 Ok(responses) => return Ok(responses),

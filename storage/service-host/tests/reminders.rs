@@ -220,10 +220,8 @@ async fn reminders_ring_after_the_leader_stops() {
             vec![group],
         )
         .unwrap();
-        nodes.push((
-            node.clone(),
-            start_host(&node, state, signals, rings.clone()),
-        ));
+        let host = start_host(&node, state, signals, rings.clone());
+        nodes.push((node, host));
     }
 
     let remind = |name: &str, after_ms| Command::Remind {
@@ -232,6 +230,7 @@ async fn reminders_ring_after_the_leader_stops() {
     };
     let timeout = wait_timeout();
 
+    // A reminder that is due rings.
     nodes[0]
         .1
         .submit_repeatedly(remind("now", 0), timeout)
@@ -248,6 +247,7 @@ async fn reminders_ring_after_the_leader_stops() {
         .await;
     }
 
+    // Another one is still pending when the leader stops.
     nodes[1]
         .1
         .submit_repeatedly(remind("later", 1_500), timeout)
@@ -259,6 +259,7 @@ async fn reminders_ring_after_the_leader_stops() {
     let leader_index = ids.iter().position(|id| *id == leader).unwrap();
     nodes.remove(leader_index).0.stop().await;
 
+    // The new leader rings it. The first reminder may ring again before that.
     while rung.recv_timeout(timeout).unwrap() != "later" {}
 }
 

@@ -96,6 +96,8 @@ impl<D: Directory> SegmentFiles<D> {
         Ok(spent)
     }
 
+    /// Fills a new file with zeros, until `spent` reaches the budget. A complete file gets its
+    /// headers and its final name, and becomes a spare.
     fn preallocate_within(&mut self, budget_bytes: u64, spent: &mut u64) -> io::Result<()> {
         let segment_bytes = self.options.segment_bytes;
         if self.unfinished.is_none() {
@@ -116,6 +118,7 @@ impl<D: Directory> SegmentFiles<D> {
 
             let bytes_left = segment_bytes - unfinished.filled;
             let offset = unfinished.filled.into();
+            // Without a budget, use larger writes.
             let bytes = if budget_bytes == u64::MAX && bytes_left >= FILL_AT_ONCE_BYTES {
                 unfinished.file.write_zeros_at(FILL_AT_ONCE_BYTES, offset)?;
                 FILL_AT_ONCE_BYTES
@@ -128,6 +131,7 @@ impl<D: Directory> SegmentFiles<D> {
             *spent += u64::from(bytes);
         }
 
+        // Sequence number 0 marks a spare.
         let header = SegmentHeader {
             segment_bytes,
             sequence: 0,

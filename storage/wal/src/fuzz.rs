@@ -29,6 +29,8 @@ pub fn fuzz_segments(data: &[u8]) {
         return;
     };
 
+    // The first byte selects whether the input is raw file content or a description of valid
+    // segments.
     let memory = MemoryDirectory::default();
     let files = match kind % 2 {
         0 => raw_segments(data),
@@ -55,6 +57,8 @@ pub fn fuzz_segments(data: &[u8]) {
         }
     };
 
+    // The recovered entries are readable before and after maintenance, and a second recovery finds
+    // the same state.
     read_all(&wal);
     for _ in 0..100 {
         let maintenance = wal
@@ -108,13 +112,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
             .expect("maintenance of an in-memory log cannot fail");
     }
 
+    // The first seed holds the raw files of this log.
     let mut raw = vec![0];
     for file in memory.files().values() {
         raw.extend_from_slice(&file.bytes());
     }
 
-    // The first seed has entries and a vote. The second is a log that starts in its second segment
-    // and has a rewritten entry.
+    // The others are descriptions. One has entries and a vote. The other is a log that starts in
+    // its second segment and has a rewritten entry.
     let described = b"\x01\x01\x01\x01\x01\x02ab\x01\x01\x02\x01\x00\x03\x02\x00\x07\x01v\xf0\x05\x01\x01\x01\x00\xf0".to_vec();
     let moved = b"\x01\x01\x01\x02\x01\x01x\xf0\xf1\x02\x01\x01\x01\x01y\xf0\x06\x01\x09\x03\x00\x07\x01\x00\x00\x00\xf2\x01\xf0".to_vec();
     vec![raw, described, moved]
@@ -193,6 +198,9 @@ impl SegmentBuilder {
     }
 }
 
+/// Builds segments with valid checksums from a description, so that the fuzzer reaches the checks
+/// behind them. The bytes 0xf0 to 0xf5 end a batch, start a segment or set a header field. Any
+/// other byte starts a record.
 fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
     let mut builder = SegmentBuilder {
         files: Vec::new(),
@@ -225,7 +233,7 @@ fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
 
     while let Some((&step, rest)) = data.split_first() {
         data = rest;
-        let mut number = || {
+        let mut next_number = || {
             let Some((&byte, rest)) = data.split_first() else {
                 return 0;
             };
@@ -243,20 +251,20 @@ fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
         match step {
             0xf0 => builder.finish_batch(),
             0xf1 if builder.files.len() < SEGMENTS_MAX => builder.start_segment(),
-            0xf2 => builder.header.head = number(),
-            0xf3 => builder.header.epoch = number(),
-            0xf4 => builder.header.number = number(),
+            0xf2 => builder.header.head = next_number(),
+            0xf3 => builder.header.epoch = next_number(),
+            0xf4 => builder.header.number = next_number(),
             0xf5 => {
                 builder.header.mark = Position {
-                    segment: number(),
-                    offset: (number() as u32).wrapping_mul(BLOCK_BYTES),
+                    segment: next_number(),
+                    offset: (next_number() as u32).wrapping_mul(BLOCK_BYTES),
                 };
             }
             _ => {
-                let group = number();
-                let index = number();
-                let term = number();
-                let bytes = number();
+                let group = next_number();
+                let index = next_number();
+                let term = next_number();
+                let bytes = next_number();
                 let bytes = usize::try_from(bytes).unwrap_or_default().min(data.len());
                 let (content, rest) = data.split_at(bytes);
                 data = rest;

@@ -206,6 +206,109 @@ impl GroupIndex {
     }
 }
 
+impl GroupIndex {
+    /// Records the new location of an entry that maintenance has rewritten. During recovery, an
+    /// entry before the known ones is kept aside until `merge_moved_entries`.
+    fn apply_moved<F>(
+        &mut self,
+        index: u64,
+        term: u64,
+        location: Location,
+        segments: &mut Segments<F>,
+    ) -> Result<(), &'static str> {
+        if index <= self.base.index || index == u64::MAX {
+            return Err("a rewritten entry at or below the compacted index");
+        }
+
+        if index >= self.first_index && !self.entries.is_empty() {
+            if self
+                .term(index)
+                .is_some_and(|stored_term| stored_term != term)
+            {
+                return Err("a rewritten entry with a different term");
+            }
+            let position = usize::try_from(index - self.first_index).unwrap_or(usize::MAX);
+            let Some(slot) = self.entries.get_mut(position) else {
+                return Err("a rewritten entry beyond the end of the log");
+            };
+            segments.release_record(std::mem::replace(slot, location));
+        } else if let Some((old, _)) = self.moved.insert(index, (location, term)) {
+            segments.release_record(old);
+        }
+        segments.add_live_record(location);
+        Ok(())
+    }
+
+    /// Applies a compaction or a reset. A compaction before the current base is ignored.
+    fn apply_new_base<F>(
+        &mut self,
+        record: &Record,
+        location: Location,
+        segments: &mut Segments<F>,
+    ) -> Result<(), &'static str> {
+        let LogPoint { index, term } = record.point();
+        if index == u64::MAX {
+            return Err("a compacted index of u64::MAX");
+        }
+        if index == 0 && term != 0 {
+            return Err("a nonzero term for index 0");
+        }
+
+        if record.tag == RecordTag::Reset {
+            self.drop_entries(segments);
+            self.base = record.point();
+        } else if index < self.base.index {
+            return Ok(());
+        } else {
+            self.compact(record.point(), segments);
+        }
+
+        // This record replaces the earlier one that defined the base.
+        segments.release_if_present(self.base_location.take());
+        if self.base.index > 0 {
+            segments.add_live_record(location);
+            self.base_location = Some(location);
+        }
+        Ok(())
+    }
+
+    /// Puts the rewritten entries that recovery has kept aside in front of the other entries.
+    fn merge_moved_entries(&mut self) -> Result<(), &'static str> {
+        if self.moved.is_empty() {
+            return Ok(());
+        }
+
+        let moved = std::mem::take(&mut self.moved);
+        let entries = std::mem::take(&mut self.entries);
+        let terms = std::mem::take(&mut self.terms);
+        let first_unmoved = self.first_index;
+
+        for (index, (location, term)) in moved {
+            if !self.entries.is_empty() && index != self.last_index() + 1 {
+                return Err("rewritten entries that leave a gap");
+            }
+            if self.entries.is_empty() {
+                self.first_index = index;
+            }
+            self.entries.push_back(location);
+            if self.terms.back().is_none_or(|&(_, last)| last != term) {
+                self.terms.push_back((index, term));
+            }
+        }
+
+        if !entries.is_empty() && self.last_index() + 1 != first_unmoved {
+            return Err("a gap after its rewritten entries");
+        }
+        self.entries.extend(entries);
+        for (index, term) in terms {
+            if self.terms.back().is_none_or(|&(_, last)| last != term) {
+                self.terms.push_back((index, term));
+            }
+        }
+        Ok(())
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct LogIndex<F> {
     pub groups: BTreeMap<GroupId, GroupIndex>,
@@ -252,27 +355,7 @@ impl<F> LogIndex<F> {
                 group.push(index, term, location, segments);
             }
 
-            RecordTag::Moved => {
-                if index <= group.base.index || index == u64::MAX {
-                    return Err("a rewritten entry at or below the compacted index");
-                }
-                if index >= group.first_index && !group.entries.is_empty() {
-                    if group
-                        .term(index)
-                        .is_some_and(|stored_term| stored_term != term)
-                    {
-                        return Err("a rewritten entry with a different term");
-                    }
-                    let position = usize::try_from(index - group.first_index).unwrap_or(usize::MAX);
-                    let Some(slot) = group.entries.get_mut(position) else {
-                        return Err("a rewritten entry beyond the end of the log");
-                    };
-                    segments.release_record(std::mem::replace(slot, location));
-                } else if let Some((old, _)) = group.moved.insert(index, (location, term)) {
-                    segments.release_record(old);
-                }
-                segments.add_live_record(location);
-            }
+            RecordTag::Moved => group.apply_moved(index, term, location, segments)?,
 
             RecordTag::HardState => {
                 let state = HardState {
@@ -286,27 +369,7 @@ impl<F> LogIndex<F> {
             RecordTag::Truncate => group.truncate(index, segments),
 
             RecordTag::Compact | RecordTag::Reset => {
-                if index == u64::MAX {
-                    return Err("a compacted index of u64::MAX");
-                }
-                if index == 0 && term != 0 {
-                    return Err("a nonzero term for index 0");
-                }
-
-                if record.tag == RecordTag::Reset {
-                    group.drop_entries(segments);
-                    group.base = record.point();
-                } else if index < group.base.index {
-                    return Ok(());
-                } else {
-                    group.compact(record.point(), segments);
-                }
-
-                segments.release_if_present(group.base_location.take());
-                if group.base.index > 0 {
-                    segments.add_live_record(location);
-                    group.base_location = Some(location);
-                }
+                group.apply_new_base(record, location, segments)?
             }
             RecordTag::Remove => {}
         }
@@ -318,35 +381,9 @@ impl<F> LogIndex<F> {
     /// that has a gap in its log.
     pub(crate) fn finish_recovery(&mut self) -> Result<(), (GroupId, &'static str)> {
         for (&id, group) in &mut self.groups {
-            if !group.moved.is_empty() {
-                let moved = std::mem::take(&mut group.moved);
-                let entries = std::mem::take(&mut group.entries);
-                let terms = std::mem::take(&mut group.terms);
-                let first_unmoved = group.first_index;
-
-                for (index, (location, term)) in moved {
-                    if !group.entries.is_empty() && index != group.last_index() + 1 {
-                        return Err((id, "rewritten entries that leave a gap"));
-                    }
-                    if group.entries.is_empty() {
-                        group.first_index = index;
-                    }
-                    group.entries.push_back(location);
-                    if group.terms.back().is_none_or(|&(_, last)| last != term) {
-                        group.terms.push_back((index, term));
-                    }
-                }
-
-                if !entries.is_empty() && group.last_index() + 1 != first_unmoved {
-                    return Err((id, "a gap after its rewritten entries"));
-                }
-                group.entries.extend(entries);
-                for (index, term) in terms {
-                    if group.terms.back().is_none_or(|&(_, last)| last != term) {
-                        group.terms.push_back((index, term));
-                    }
-                }
-            }
+            group
+                .merge_moved_entries()
+                .map_err(|problem| (id, problem))?;
 
             if group.entries.is_empty() {
                 group.first_index = group.base.index + 1;
@@ -356,6 +393,7 @@ impl<F> LogIndex<F> {
             }
         }
 
+        // Forget the groups that have no live record.
         self.groups.retain(|_, group| {
             group.hard_state.is_some() || group.base_location.is_some() || !group.entries.is_empty()
         });

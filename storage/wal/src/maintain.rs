@@ -269,6 +269,7 @@ impl<D: Directory> Wal<D> {
         let limit = budget_bytes.min(REWRITE_BYTES).min(segment_max);
         let (live_records, file, name, seed) = self.collect_live_records(limit);
 
+        // Entries are copied from the file. The base and the hard state are written from the index.
         let mut batch = Batch::new();
         let mut buffer = ReadBuffer::default();
         for (position, live) in live_records.iter().enumerate() {
@@ -329,6 +330,7 @@ impl<D: Directory> Wal<D> {
             .map(|live| u64::from(live.location.bytes));
         self.credit_bytes = self.credit_bytes.saturating_sub(moved.sum());
 
+        // The next search continues after the last rewritten record.
         if let Some(last) = live_records.last() {
             self.cursor.group = last.group.0;
             self.cursor.index = match last.tag {
@@ -376,26 +378,27 @@ impl<D: Directory> Wal<D> {
         let mut bytes = crate::format::BATCH_HEADER_BYTES as u64;
         let mut visits = 0;
         // Restart from the beginning if nothing more is found.
-        let mut cursor = (0, 0);
+        let mut resume_at = (0, 0);
         'groups: for (&id, group) in index.groups.range(GroupId(self.cursor.group)..) {
-            let from = if id.0 == self.cursor.group {
+            let first_index = if id.0 == self.cursor.group {
                 self.cursor.index
             } else {
                 0
             };
 
+            // A group's records are its hard state, its base and its entries.
             let state = group.hard_state.as_ref().map(|(_, stored_at)| *stored_at);
-            let states = [
+            let state_records = [
                 (RecordTag::HardState, state),
                 (RecordTag::Compact, group.base_location),
             ];
-            let states = states
+            let state_records = state_records
                 .into_iter()
                 .filter_map(|(tag, stored_at)| Some((tag, 0, stored_at?)));
-            let entries = group.locations(from);
+            let entries = group.locations(first_index);
             let entries = entries.map(|(index, stored_at)| (RecordTag::Moved, index, stored_at));
 
-            for (tag, index, location) in states.chain(entries) {
+            for (tag, index, location) in state_records.chain(entries) {
                 visits += 1;
                 if location.segment == sequence {
                     let record_bytes = u64::from(location.bytes);
@@ -411,8 +414,9 @@ impl<D: Directory> Wal<D> {
                     });
                 }
 
+                // Limit the time for which the index is locked.
                 if visits >= VISITS_MAX {
-                    cursor = (
+                    resume_at = (
                         id.0,
                         if tag == RecordTag::Moved {
                             index + 1
@@ -431,7 +435,7 @@ impl<D: Directory> Wal<D> {
         drop(index);
         if live_records.is_empty() {
             // The search hit its visit limit or the end. Save where to continue.
-            (self.cursor.group, self.cursor.index) = cursor;
+            (self.cursor.group, self.cursor.index) = resume_at;
         }
         (live_records, file, name, seed)
     }

@@ -131,6 +131,8 @@ impl<F: File> Reader<F> {
         records.all(|&(index, location)| group.location(index) == Some(location))
     }
 
+    /// Finds the entries in `range`, and groups those that are adjacent on disk so that each run
+    /// needs one read. Stops at `bytes_max` of data, but always includes the first entry.
     fn locate_entries(
         &self,
         id: GroupId,

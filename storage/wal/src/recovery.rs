@@ -230,10 +230,10 @@ fn read_segment_header<F: File>(
                 }
             }
             Err(SegmentHeaderError::Damaged) => {}
-            Err(SegmentHeaderError::Version(newest)) => {
+            Err(SegmentHeaderError::Version(version)) => {
                 return Err(Error::Version {
                     file: name.to_owned(),
-                    found: newest,
+                    found: version,
                     expected: VERSION,
                 });
             }
@@ -319,7 +319,7 @@ pub(crate) fn replay_segments<D: Directory>(
     let mut run = segments.split_off(&first);
     let mut spares = Vec::from_iter(segments.into_values());
 
-    loop {
+    let (mut index, chain, end, after_end) = loop {
         let mut index = LogIndex::new();
         index.segments.0 = std::mem::take(&mut run).into_values().collect();
         let (chain, end) = apply_batch_chain(&mut index, &mut recovery)?;
@@ -330,31 +330,15 @@ pub(crate) fn replay_segments<D: Directory>(
             chain.map_or(0, |chain| chain.epoch),
             next_number,
         )?;
-        let end_file = segment_name_at(&index, end);
 
-        // A later batch records a sync beyond the end, so the chain broke in durable data. That
-        // cannot be a torn tail, which affects only unsynced writes.
-        if after_end.mark > end {
-            if let Some(head) = after_end.head {
-                // The corruption is in a segment that had already left the log. Replay again from
-                // the newer head.
-                while let Some(mut segment) = index.segments.0.pop_front() {
-                    segment.live_bytes = 0;
-                    if segment.sequence < head {
-                        spares.push(segment);
-                    } else {
-                        run.insert(segment.sequence, segment);
-                    }
-                }
+        // Unless a later batch records a sync beyond the end, what follows is at most a torn tail.
+        if after_end.mark <= end {
+            break (index, chain, end, after_end);
+        }
 
-                if run.first_key_value().map(|(&first, _)| first) != Some(head) {
-                    let what = format!("the log's first segment, {head}, is missing");
-                    return Err(corruption_error("the directory", head, 0, what));
-                }
-                first = head;
-                continue;
-            }
-
+        // The chain broke in durable data. That is harmless only in a segment that had already left
+        // the log, in which case the replay starts again from the newer head.
+        let Some(head) = after_end.head else {
             let what = format!(
                 "no valid batch, although the log was synced up to {}",
                 after_end.mark
@@ -367,71 +351,92 @@ pub(crate) fn replay_segments<D: Directory>(
                 position.offset.into(),
                 what,
             ));
-        }
-
-        let Some(last_batch) = chain else {
-            // Only a new log, which starts at segment 1, can be empty. Any other log starts with a
-            // batch.
-            if first > 1 {
-                let what =
-                    "the segment has no valid first batch, and the previous segment is missing";
-                return Err(corruption_error(
-                    &end_file.0,
-                    end.segment,
-                    end.offset.into(),
-                    what,
-                ));
-            }
-            return Ok(finish_replay(index, chain, end, after_end, recovery));
         };
+        run = take_segments_from(index, head, &mut spares)?;
+        first = head;
+    };
 
-        // The last valid batch names the first segment that recovery needs. Without that segment,
-        // live records would be lost silently.
-        if last_batch.head < first || last_batch.head > end.segment {
-            let what = format!(
-                "either the log's first segment, {}, is missing, or the last batch is corrupt at this offset",
-                last_batch.head
-            );
-            return Err(corruption_error(
-                &end_file.0,
-                end.segment,
-                end.offset.into(),
-                what,
-            ));
+    let (end_file, _) = segment_name_at(&index, end);
+    let corrupt_at_end =
+        |what: &str| corruption_error(&end_file, end.segment, end.offset.into(), what);
+
+    let Some(last_batch) = chain else {
+        // Only a new log, which starts at segment 1, can be empty. Any other log starts with a
+        // batch.
+        if first > 1 {
+            let what = "the segment has no valid first batch, and the previous segment is missing";
+            return Err(corrupt_at_end(what));
         }
-
-        // Gaps can be judged only now, because rewritten entries appear after their successors.
-        if let Err((group, what)) = index.finish_recovery() {
-            let what = format!("group {group} has {what}");
-            return Err(corruption_error(
-                &end_file.0,
-                end.segment,
-                end.offset.into(),
-                what,
-            ));
-        }
-
-        // Segments before the head were replayed only because their files had not been recycled
-        // yet. Later records must have superseded all of their content.
-        while let Some(segment) = index.segments.0.front()
-            && segment.sequence < last_batch.head
-        {
-            if segment.live_bytes > 0 {
-                let what = "a segment before the log's head still has live records";
-                return Err(corruption_error(&segment.name, segment.sequence, 0, what));
-            }
-            spares.extend(index.segments.0.pop_front());
-        }
-
-        files
-            .spares
-            .extend(spares.into_iter().map(|segment| SpareFile {
-                name: segment.name,
-                file: segment.file,
-                bytes: segment.bytes,
-            }));
         return Ok(finish_replay(index, chain, end, after_end, recovery));
+    };
+
+    // The last valid batch names the first segment that recovery needs. Without that segment,
+    // live records would be lost silently.
+    if last_batch.head < first || last_batch.head > end.segment {
+        let what = format!(
+            "either the log's first segment, {}, is missing, or the last batch is corrupt at this offset",
+            last_batch.head
+        );
+        return Err(corrupt_at_end(&what));
     }
+
+    // Gaps can be judged only now, because rewritten entries appear after their successors.
+    if let Err((group, what)) = index.finish_recovery() {
+        return Err(corrupt_at_end(&format!("group {group} has {what}")));
+    }
+
+    remove_segments_before(&mut index, last_batch.head, &mut spares)?;
+    files
+        .spares
+        .extend(spares.into_iter().map(|segment| SpareFile {
+            name: segment.name,
+            file: segment.file,
+            bytes: segment.bytes,
+        }));
+    Ok(finish_replay(index, chain, end, after_end, recovery))
+}
+
+/// Discards a replay, and returns its segments from `head` on for another one. The earlier
+/// segments are added to `spares`.
+fn take_segments_from<F>(
+    mut index: LogIndex<F>,
+    head: u64,
+    spares: &mut Vec<Segment<F>>,
+) -> Result<BTreeMap<u64, Segment<F>>, Error> {
+    let mut run = BTreeMap::new();
+    while let Some(mut segment) = index.segments.0.pop_front() {
+        segment.live_bytes = 0;
+        if segment.sequence < head {
+            spares.push(segment);
+        } else {
+            run.insert(segment.sequence, segment);
+        }
+    }
+
+    if run.first_key_value().map(|(&first, _)| first) != Some(head) {
+        let what = format!("the log's first segment, {head}, is missing");
+        return Err(corruption_error("the directory", head, 0, what));
+    }
+    Ok(run)
+}
+
+/// Moves the segments before `head` to `spares`. They were replayed only because their files had
+/// not been recycled yet, so later records must have superseded all of their content.
+fn remove_segments_before<F>(
+    index: &mut LogIndex<F>,
+    head: u64,
+    spares: &mut Vec<Segment<F>>,
+) -> Result<(), Error> {
+    while let Some(segment) = index.segments.0.front()
+        && segment.sequence < head
+    {
+        if segment.live_bytes > 0 {
+            let what = "a segment before the log's head still has live records";
+            return Err(corruption_error(&segment.name, segment.sequence, 0, what));
+        }
+        spares.extend(index.segments.0.pop_front());
+    }
+    Ok(())
 }
 
 fn segment_name_at<F>(index: &LogIndex<F>, end: Position) -> (String, u64) {
@@ -538,25 +543,7 @@ fn apply_batch_chain<F: File>(
                 break;
             };
 
-            let mut body_offset = 0;
-            while let Some((record, bytes)) = Record::decode(&body[body_offset..]) {
-                let location = Location {
-                    segment: sequence as u32,
-                    offset: offset as u32 + (BATCH_HEADER_BYTES + body_offset) as u32,
-                    bytes: bytes as u32,
-                };
-                if let Err(what) = index.apply(&record, location) {
-                    let what = format!("group {} has {what}", record.group);
-                    return Err(corruption_error(
-                        &name,
-                        sequence,
-                        location.offset.into(),
-                        what,
-                    ));
-                }
-                body_offset += bytes;
-                recovery.records += 1;
-            }
+            recovery.records += apply_batch_body(index, body, &name, sequence, offset)?;
 
             offset += header.extent_bytes();
             chain = Some(ChainTip::from_header(&header));
@@ -580,6 +567,37 @@ fn apply_batch_chain<F: File>(
     }
 
     Ok((chain, end))
+}
+
+/// Applies the records of the verified batch at `offset` of a segment. Returns their number.
+fn apply_batch_body<F>(
+    index: &mut LogIndex<F>,
+    body: &[u8],
+    name: &str,
+    sequence: u64,
+    offset: u64,
+) -> Result<u64, Error> {
+    let mut records = 0;
+    let mut body_offset = 0;
+    while let Some((record, bytes)) = Record::decode(&body[body_offset..]) {
+        let location = Location {
+            segment: sequence as u32,
+            offset: offset as u32 + (BATCH_HEADER_BYTES + body_offset) as u32,
+            bytes: bytes as u32,
+        };
+        if let Err(what) = index.apply(&record, location) {
+            let what = format!("group {} has {what}", record.group);
+            return Err(corruption_error(
+                name,
+                sequence,
+                location.offset.into(),
+                what,
+            ));
+        }
+        body_offset += bytes;
+        records += 1;
+    }
+    Ok(records)
 }
 
 /// Scans for batch headers after the end of the log. Their marks show whether the log had been

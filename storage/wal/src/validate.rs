@@ -18,6 +18,8 @@ struct GroupBounds {
     changed_from: u64,
 }
 
+/// Checks that each record of `batch` fits its group's log, as the earlier records of the batch
+/// leave it: no gap, no change of compacted entries, and no wrong term.
 pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<(), Error> {
     let mut bounds_by_group = BTreeMap::<GroupId, GroupBounds>::new();
     for (record, _, _) in batch.records() {
@@ -35,12 +37,12 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
             }
         });
 
-        let compacted = Error::Compacted {
+        let compacted_error = Error::Compacted {
             group,
             index: record.index,
             compacted: bounds.base.index,
         };
-        let gap = Error::Gap {
+        let gap_error = Error::Gap {
             group,
             index: record.index,
             last: bounds.last,
@@ -49,10 +51,10 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
         match record.tag {
             RecordTag::Entry | RecordTag::Truncate => {
                 if record.index <= bounds.base.index {
-                    return Err(compacted);
+                    return Err(compacted_error);
                 }
                 if record.index - 1 > bounds.last || record.index == u64::MAX {
-                    return Err(gap);
+                    return Err(gap_error);
                 }
                 bounds.changed_from = bounds.changed_from.min(record.index);
                 bounds.last = record.index - u64::from(record.tag == RecordTag::Truncate);
@@ -60,9 +62,12 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
 
             RecordTag::Compact => {
                 if record.index > bounds.last {
-                    return Err(gap);
+                    return Err(gap_error);
                 }
-                let stored = if record.index == bounds.base.index {
+
+                // The term can be checked only at the base, or at an entry that the batch has not
+                // changed.
+                let stored_term = if record.index == bounds.base.index {
                     Some(bounds.base.term)
                 } else if record.index > bounds.base.index && record.index < bounds.changed_from {
                     let stored = index.groups.get(&group);
@@ -71,7 +76,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
                     None
                 };
 
-                if let Some(expected) = stored
+                if let Some(expected) = stored_term
                     && expected != record.term
                 {
                     return Err(Error::Term {
@@ -88,7 +93,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
 
             RecordTag::Reset | RecordTag::Remove => {
                 if record.index == u64::MAX {
-                    return Err(gap);
+                    return Err(gap_error);
                 }
                 if record.index == 0 && record.term != 0 {
                     return Err(Error::Term {

@@ -91,6 +91,8 @@ impl<F: File> Reader<F> {
         Some((segment.name.clone(), SegmentScanner::new(segment)))
     }
 
+    /// Verifies the durable batches of one segment, and returns the offset of the first invalid
+    /// one. `on_read` receives the size of each verified batch.
     fn find_corruption(
         &self,
         sequence: u64,

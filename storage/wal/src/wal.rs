@@ -130,9 +130,6 @@ impl<D: Directory> Wal<D> {
         let segments = load_segments(&mut files, &mut recovery)?;
         let mut replayed = replay_segments(&mut files, segments, recovery)?;
 
-        let failure_with = |what: &'static str| {
-            move |error: std::io::Error| Error::Failed(format!("{what}: {error}"))
-        };
         let chain = replayed.chain.unwrap_or(ChainTip {
             head: 1,
             ..ChainTip::default()
@@ -152,31 +149,7 @@ impl<D: Directory> Wal<D> {
             "cannot sync the directory while opening the log",
         ))?;
 
-        // Segments after the end already have their headers, so reuse them as the next segments.
-        while let Some(segment) = replayed.index.segments.0.back()
-            && segment.sequence > replayed.end.segment
-        {
-            files.next.extend(replayed.index.segments.0.pop_back());
-        }
-        files.next.make_contiguous().reverse();
-
-        let tail = match replayed.index.segments.0.back() {
-            Some(segment) => Tail::for_segment(segment, replayed.end.offset),
-            None => {
-                files
-                    .preallocate(u64::MAX)
-                    .map_err(failure_with("cannot create the first segment"))?;
-                files
-                    .prepare_segment(1)
-                    .map_err(failure_with("cannot prepare the first segment"))?;
-                let Some(segment) = files.next.pop_front() else {
-                    return Err(Error::Full);
-                };
-                let tail = Tail::for_segment(&segment, BATCHES_BEGIN);
-                replayed.index.segments.0.push_back(segment);
-                tail
-            }
-        };
+        let tail = find_or_create_tail(&mut files, &mut replayed.index, replayed.end)?;
 
         let mut wal = Wal {
             files,
@@ -441,6 +414,7 @@ impl<D: Directory> Wal<D> {
             .map(|(_, position, bytes)| (position, bytes))
             .collect();
 
+        // Each record's checksum depends on its position, and the header covers them all.
         let mut batch_digest = 0;
         for &(position, bytes) in &record_spans {
             let record = &mut batch.bytes[position..position + bytes];
@@ -471,11 +445,12 @@ impl<D: Directory> Wal<D> {
         let sealed = header.seal(seed, offset);
         batch.bytes[..BATCH_HEADER_BYTES].copy_from_slice(&sealed);
 
+        // Pad the batch to whole blocks for the write.
         let bytes = batch.bytes();
-        let used = batch.bytes.len();
+        let unpadded_len = batch.bytes.len();
         batch.bytes.resize(bytes as usize, 0);
         let written = self.tail.file.write_at(&batch.bytes, offset.into());
-        batch.bytes.truncate(used);
+        batch.bytes.truncate(unpadded_len);
 
         if let Err(error) = written {
             // The space was preallocated, so a full disk is a fatal error here.
@@ -487,6 +462,7 @@ impl<D: Directory> Wal<D> {
             return Err(self.fail(format!("cannot write a batch{context}: {error}")));
         }
 
+        // Make the records visible to readers.
         {
             let mut index = self.shared.write();
             for ((record, _, _), &(position, bytes)) in batch.records().zip(&record_spans) {
@@ -536,4 +512,42 @@ impl<D: Directory> Wal<D> {
         self.counts.segments_freed += 1;
         true
     }
+}
+
+/// Returns a function that describes an I/O error as the failure `what`.
+fn failure_with(what: &'static str) -> impl FnOnce(std::io::Error) -> Error {
+    move |error: std::io::Error| Error::Failed(format!("{what}: {error}"))
+}
+
+/// Returns the position at which writing continues after recovery has found the log's `end`. A new
+/// log gets its first segment.
+fn find_or_create_tail<D: Directory>(
+    files: &mut SegmentFiles<D>,
+    index: &mut LogIndex<D::File>,
+    end: Position,
+) -> Result<Tail<D::File>, Error> {
+    // Segments after the end already have their headers, so reuse them as the next segments.
+    while let Some(segment) = index.segments.0.back()
+        && segment.sequence > end.segment
+    {
+        files.next.extend(index.segments.0.pop_back());
+    }
+    files.next.make_contiguous().reverse();
+
+    if let Some(segment) = index.segments.0.back() {
+        return Ok(Tail::for_segment(segment, end.offset));
+    }
+
+    files
+        .preallocate(u64::MAX)
+        .map_err(failure_with("cannot create the first segment"))?;
+    files
+        .prepare_segment(1)
+        .map_err(failure_with("cannot prepare the first segment"))?;
+    let Some(segment) = files.next.pop_front() else {
+        return Err(Error::Full);
+    };
+    let tail = Tail::for_segment(&segment, BATCHES_BEGIN);
+    index.segments.0.push_back(segment);
+    Ok(tail)
 }

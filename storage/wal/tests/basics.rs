@@ -47,6 +47,7 @@ fn check_write_and_recover<D: Directory>(open: impl Fn() -> D) {
     assert_eq!(sizes, [4096, 4096, 0]);
     drop(wal);
 
+    // Everything is recovered, with the runs of equal terms as (first index, term).
     let (mut wal, recovery) = Wal::open(open(), OPTIONS).unwrap();
     let group = &recovery.groups[&GROUP];
     let state = group.hard_state.clone().unwrap();
@@ -104,6 +105,7 @@ fn directory_cannot_be_opened_twice() {
 #[test]
 fn invalid_batches_are_rejected_before_anything_is_written() {
     let (mut wal, _) = Wal::open(SimDisk::new(1), OPTIONS).unwrap();
+    // The log has entries 2 and 3, after a compacted entry 1.
     let mut batch = Batch::new();
     batch.append(
         GROUP,
@@ -117,6 +119,7 @@ fn invalid_batches_are_rejected_before_anything_is_written() {
     batch.compact(GROUP, 1, 1);
     wal.write(&mut batch).unwrap();
 
+    // Each case names the expected error, and adds an invalid record to a batch.
     type Fill = fn(&mut Batch);
     let cases: [(&str, Fill); 10] = [
         ("Gap", |batch| {
@@ -148,6 +151,7 @@ fn invalid_batches_are_rejected_before_anything_is_written() {
         assert!(format!("{error:?}").starts_with(expected), "{error:?}");
     }
 
+    // A batch must fit in one segment.
     let mut batch = Batch::new();
     let large = Bytes::from(vec![0; 60 << 10]);
     batch.append(
@@ -172,6 +176,7 @@ fn invalid_batches_are_rejected_before_anything_is_written() {
 
     assert_eq!(wal.end_position(), end);
 
+    // Reads outside the log fail. A size limit never excludes the first entry.
     let reader = wal.reader();
     let error = reader.read(GROUP, 1..2, 1).unwrap_err();
     assert!(matches!(error, Error::Compacted { compacted: 1, .. }));
@@ -218,6 +223,7 @@ fn concurrent_readers_get_intact_entries_or_a_compacted_error() {
     let (mut wal, _) = Wal::open(directory, OPTIONS).unwrap();
     let text = |index: u64| format!("{index}-").repeat(100);
 
+    // The idle group's only entry has to be rewritten whenever its segment is recycled.
     let mut batch = Batch::new();
     batch.append(IDLE_GROUP, 1, &[test_entry(1, 1, &text(1))]);
     batch.append(GROUP, 1, &[test_entry(1, 1, &text(1))]);
@@ -226,8 +232,8 @@ fn concurrent_readers_get_intact_entries_or_a_compacted_error() {
     let reader = wal.reader();
     let done = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let reading = || {
-            let mut read = 0;
+        let read_until_done = || {
+            let mut entries_read = 0;
             while !done.load(std::sync::atomic::Ordering::Acquire) {
                 let idle_entries = reader.read(IDLE_GROUP, 1..2, 1).unwrap();
                 assert_eq!(idle_entries, [test_entry(1, 1, &text(1))]);
@@ -239,16 +245,16 @@ fn concurrent_readers_get_intact_entries_or_a_compacted_error() {
                                 .iter()
                                 .all(|stored| stored.data == text(stored.index).as_bytes())
                         );
-                        read += entries.len();
+                        entries_read += entries.len();
                     }
                     Err(Error::Compacted { .. }) => {}
                     Err(error) => panic!("{error}"),
                 }
             }
-            read
+            entries_read
         };
 
-        let threads = [scope.spawn(reading), scope.spawn(reading)];
+        let threads = [scope.spawn(read_until_done), scope.spawn(read_until_done)];
         for index in 2..3000 {
             batch.append(GROUP, index, &[test_entry(index, 1, &text(index))]);
             if index % 20 == 0 {

@@ -105,38 +105,35 @@ fn run_with_crashes(
         };
         disk.fail_power_after(operations_until_failure);
 
-        match Wal::open(disk.clone(), OPTIONS) {
-            Ok((mut wal, recovery)) => {
-                let state = recovered_model(&wal, &recovery);
-                let states = &history.states[history.synced..];
-                let Some(position) = states.iter().rposition(|(model, _)| *model == state) else {
-                    let synced = &states[0].0;
-                    panic!("seed {seed}, {operations} operations: {state:?}, synced: {synced:?}");
-                };
+        let result = Wal::open(disk.clone(), OPTIONS).and_then(|(mut wal, recovery)| {
+            // The recovered state must be the last synced one, or one that was written after it.
+            let state = recovered_model(&wal, &recovery);
+            let states = &history.states[history.synced..];
+            let Some(position) = states.iter().rposition(|(model, _)| *model == state) else {
+                let synced = &states[0].0;
+                panic!("seed {seed}, {operations} operations: {state:?}, synced: {synced:?}");
+            };
 
-                // The recovered state is durable, so it is the new baseline.
-                counts.torn += u64::from(recovery.torn.is_some());
-                counts.lost_batches += (states.len() - 1 - position) as u64;
-                counts.kept_unsynced += position as u64;
-                history.states = vec![states[position].clone()];
-                history.synced = 0;
+            // The recovered state is durable, so it is the new baseline.
+            counts.torn += u64::from(recovery.torn.is_some());
+            counts.lost_batches += (states.len() - 1 - position) as u64;
+            counts.kept_unsynced += position as u64;
+            history.states = vec![states[position].clone()];
+            history.synced = 0;
 
-                let result = run_script(&mut wal, script, &mut history);
-                counts.runs += 1;
-                counts.rewrites += wal.stats().rewrites;
-                counts.freed += wal.stats().segments_freed;
+            let result = run_script(&mut wal, script, &mut history);
+            counts.runs += 1;
+            counts.rewrites += wal.stats().rewrites;
+            counts.freed += wal.stats().segments_freed;
 
-                match result {
-                    Ok(()) => {
-                        counts.garbled = disk.counts().blocks_garbled;
-                        return counts;
-                    }
-                    Err(error) => assert!(
-                        disk.has_power_failed(),
-                        "seed {seed}, {operations}: {error}"
-                    ),
-                }
+            result
+        });
+        match result {
+            Ok(()) => {
+                counts.garbled = disk.counts().blocks_garbled;
+                return counts;
             }
+            // Only the power failure may cause an error.
             Err(error) => assert!(
                 disk.has_power_failed(),
                 "seed {seed}, {operations}: {error}"

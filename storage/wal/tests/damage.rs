@@ -75,11 +75,14 @@ fn corruption_of_any_byte_is_detected_or_harmless() {
     }
 }
 
+/// Flips single bits in copies of a log. Each copy must recover the full state, lose only its last
+/// batch, or be rejected with the position of the corruption.
 fn check_random_corruption(seed: u64) {
     let mut random = Random::new(seed);
     let disk = SimDisk::new(seed);
     let (mut model, last, end) = run_script_with_syncs(&disk, &random_script(&mut random, 120, 4));
 
+    // The log ends with one more batch, from `last` to `end`, which the model does not have yet.
     let without_last = model.clone();
     let batch = &mut Batch::new();
     support::Operation::HardState {
@@ -113,6 +116,7 @@ fn check_random_corruption(seed: u64) {
                     unharmed += 1;
                     repaired_headers += recovery.headers_damaged;
                 } else {
+                    // Corruption in the last batch cannot be told from a torn write.
                     assert_eq!(state, without_last, "seed {seed} {name} {offset}");
                     let position = Position {
                         segment: last.segment,
@@ -225,6 +229,7 @@ fn corruption_in_a_segment_before_the_head_is_ignored() {
         wal.maintain(0).unwrap();
     };
 
+    // Segment 1 leaves the log durably. Segment 2 leaves it only in batches that are not synced.
     compact(&mut wal, last_indexes[1]);
     wal.write(&mut entry_batch(index + 1, 2_000)).unwrap();
     let durable = wal.sync().unwrap();
@@ -235,17 +240,20 @@ fn corruption_in_a_segment_before_the_head_is_ignored() {
 
     let disk = copy_disk(&disk);
     let name_of = |sequence: u64| {
+        // Bytes 24 to 32 of a segment hold its sequence number.
         let has_sequence =
             |name: &String| disk.content(name).unwrap()[24..32] == sequence.to_le_bytes();
         disk.names().into_iter().find(has_sequence).unwrap()
     };
 
+    // Corrupt segment 1, and tear the first unsynced batch.
     disk.corrupt(&name_of(1), 3 * 4096 + 200, 1);
     let name = name_of(durable.segment);
     let mut content = disk.content(&name).unwrap();
     content[durable.offset as usize..][..4096].fill(0);
     disk.put_file(&name, &content);
 
+    // Recovery ends at the last sync, and still has segment 2.
     let (_, recovery) = Wal::open(disk, options).unwrap();
     let group = &recovery.groups[&GroupId(1)];
     assert_eq!(
@@ -300,6 +308,8 @@ fn missing_truncated_or_duplicate_segment_files_are_rejected() {
     }
 }
 
+/// Deletes, truncates and duplicates segment files. Each change must be detected, unless it loses
+/// no data or only a last batch that starts a segment.
 fn check_missing_truncated_and_duplicate_files(seed: u64) {
     let disk = SimDisk::new(seed);
     let script = random_script(&mut Random::new(seed), 150, 40);
@@ -342,13 +352,17 @@ fn check_missing_truncated_and_duplicate_files(seed: u64) {
     assert_eq!(rejected, expected_rejections);
     assert_eq!(unharmed, disk.names().len() as u64 - used);
 
+    // A second file with the tail's sequence number, which is stored in bytes 24 to 32.
     let duplicated = copy_disk(&disk);
     let names = disk.names();
-    let used = names.iter().find(|name| {
+    let tail_name = names.iter().find(|name| {
         let content = disk.content(name).unwrap();
         content[24..32] == end.segment.to_le_bytes()
     });
-    duplicated.put_file("99999999.segment", &disk.content(used.unwrap()).unwrap());
+    duplicated.put_file(
+        "99999999.segment",
+        &disk.content(tail_name.unwrap()).unwrap(),
+    );
     let error = open_wal(&duplicated).err().unwrap();
     assert!(error.to_string().contains("is the same segment"), "{error}");
 }

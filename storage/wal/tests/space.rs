@@ -38,36 +38,14 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
     let mut model = Model::new();
     let mut batch = Batch::new();
 
-    for group in 1..=10_000 {
-        Operation::HardState {
-            group,
-            term: 2,
-            vote: 5,
-        }
-        .apply(&mut model, &mut batch);
-        Operation::Append {
-            group,
-            back: 0,
-            count: group % 4,
-            bytes: 40,
-            term: 2,
-        }
-        .apply(&mut model, &mut batch);
-        if batch.bytes() > 16_000 {
-            wal.write(&mut batch).unwrap();
-            wal.sync().unwrap();
-            wal.maintain(32_000).unwrap();
-        }
-    }
-
-    wal.write(&mut batch).unwrap();
-    finish_maintenance(&mut wal);
+    write_idle_groups(&mut wal, &mut model);
     let idle_stats = wal.stats();
     assert!(idle_stats.live_bytes > 1_500_000, "{idle_stats:?}");
 
     let mut busy_last_index = 0;
     let mut rewritten = 0;
     let mut freed = 0;
+    // Group 0 keeps its latest 40 entries. Each round ends with a restart.
     for round in 0..3 {
         for _ in 0..600 {
             let entries: Vec<Entry> = (busy_last_index + 1..=busy_last_index + 20)
@@ -119,11 +97,97 @@ fn disk_usage_stays_bounded_with_many_idle_groups() {
         assert!(state == model, "cold groups are as they were");
     }
 
+    // Many segments were recycled, so the idle groups' records were rewritten several times.
     println!("{:?}", wal.stats());
     assert!(
         freed > 60 && rewritten > 2 * idle_stats.live_bytes,
         "{freed} {rewritten}"
     );
+}
+
+/// Gives each of 10,000 groups a vote and up to three entries.
+fn write_idle_groups(wal: &mut Wal<SimDisk>, model: &mut Model) {
+    let mut batch = Batch::new();
+
+    for group in 1..=10_000 {
+        Operation::HardState {
+            group,
+            term: 2,
+            vote: 5,
+        }
+        .apply(model, &mut batch);
+        Operation::Append {
+            group,
+            back: 0,
+            count: group % 4,
+            bytes: 40,
+            term: 2,
+        }
+        .apply(model, &mut batch);
+        if batch.bytes() > 16_000 {
+            wal.write(&mut batch).unwrap();
+            wal.sync().unwrap();
+            wal.maintain(32_000).unwrap();
+        }
+    }
+
+    wal.write(&mut batch).unwrap();
+    finish_maintenance(wal);
+}
+
+/// Returns an operation that appends `count` entries of `DENSE_BYTES` to a group.
+fn dense_append(group: u64, count: u64) -> Operation {
+    Operation::Append {
+        group,
+        back: 0,
+        count,
+        bytes: DENSE_BYTES,
+        term: 1,
+    }
+}
+
+/// Appends single entries to group 1 until one is rejected. Returns how many were accepted.
+fn append_until_full(wal: &mut Wal<SimDisk>, model: &mut Model) -> u64 {
+    let mut batch = Batch::new();
+    for accepted in 0..400 {
+        let mut expected_model = model.clone();
+        dense_append(1, 1).apply(&mut expected_model, &mut batch);
+        match wal.write(&mut batch) {
+            Ok(_) => *model = expected_model,
+            Err(Error::Full) => return accepted,
+            Err(error) => panic!("{error}"),
+        }
+        wal.sync().unwrap();
+        wal.maintain(1 << 20).unwrap();
+    }
+    panic!("the disk never became full");
+}
+
+/// Exhausts the reserve with votes on a copy of `disk`, and checks that the log still opens.
+fn check_opening_without_reserve(disk: &SimDisk, options: Options) {
+    drop(Wal::open(copy_disk(disk), options).unwrap());
+    let full_disk = copy_disk(disk);
+    full_disk.set_capacity(Some(full_disk.used_bytes()));
+    let (mut full_wal, _) = Wal::open(full_disk.clone(), options).unwrap();
+
+    let mut batch = Batch::new();
+    let mut written = 0;
+    loop {
+        batch.set_hard_state(GroupId(1), 9, b"");
+        match full_wal.write(&mut batch) {
+            Ok(_) => written += 1,
+            Err(Error::Full) => break,
+            Err(error) => panic!("{error}"),
+        }
+    }
+    assert!(written > 40, "{written}");
+
+    for _ in 0..8 {
+        let (wal, recovery) = Wal::open(full_disk.kill(), options).unwrap();
+        let state = recovery.groups[&GroupId(1)].hard_state.clone().unwrap();
+        assert_eq!(state.term, 9);
+        assert_eq!(wal.stats().spares, 0);
+    }
 }
 
 #[test]
@@ -163,31 +227,7 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
 
     let mut model = Model::new();
     let mut batch = Batch::new();
-    let mut rejected_at = None;
-    for attempt in 0..400 {
-        let mut expected_model = model.clone();
-        Operation::Append {
-            group: 1,
-            back: 0,
-            count: 1,
-            bytes: DENSE_BYTES,
-            term: 1,
-        }
-        .apply(&mut expected_model, &mut batch);
-        match wal.write(&mut batch) {
-            Ok(_) => model = expected_model,
-            Err(Error::Full) => {
-                batch.clear();
-                rejected_at = Some(attempt);
-                break;
-            }
-            Err(error) => panic!("{error}"),
-        }
-        wal.sync().unwrap();
-        wal.maintain(1 << 20).unwrap();
-    }
-
-    let count = rejected_at.unwrap();
+    let count = append_until_full(&mut wal, &mut model);
     assert!(count > 250, "{count}");
     assert!(wal.stats().full && disk.counts().writes_refused_full > 0);
 
@@ -214,32 +254,8 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
         assert_reads(&wal, &model);
     }
 
-    // Exhaust the reserve. The log must still open.
     let crashed_disk = disk.crash();
-    let (mut full_wal, _) = Wal::open(copy_disk(&crashed_disk), options).unwrap();
-    let full_disk = copy_disk(&crashed_disk);
-    full_disk.set_capacity(Some(full_disk.used_bytes()));
-    drop(full_wal);
-    (full_wal, _) = Wal::open(full_disk.clone(), options).unwrap();
-
-    let mut written = 0;
-    loop {
-        batch.set_hard_state(GroupId(1), 9, b"");
-        match full_wal.write(&mut batch) {
-            Ok(_) => written += 1,
-            Err(Error::Full) => break,
-            Err(error) => panic!("{error}"),
-        }
-    }
-    batch.clear();
-    assert!(written > 40, "{written}");
-
-    for _ in 0..8 {
-        let (wal, recovery) = Wal::open(full_disk.kill(), options).unwrap();
-        let state = recovery.groups[&GroupId(1)].hard_state.clone().unwrap();
-        assert_eq!(state.term, 9);
-        assert_eq!(wal.stats().spares, 0);
-    }
+    check_opening_without_reserve(&crashed_disk, options);
 
     // Opening also succeeds on the full disk.
     let (reopened, recovery) = Wal::open(crashed_disk, options).unwrap();
@@ -266,15 +282,9 @@ fn full_disk_rejects_entries_but_accepts_other_writes() {
     finish_maintenance(&mut wal);
     wal.sync().unwrap();
 
+    // Entries are accepted again, as long as compaction keeps up.
     for _ in 0..100 {
-        Operation::Append {
-            group: 1,
-            back: 0,
-            count: 3,
-            bytes: DENSE_BYTES,
-            term: 1,
-        }
-        .apply(&mut model, &mut batch);
+        dense_append(1, 3).apply(&mut model, &mut batch);
         Operation::Compact { group: 1, ahead: 3 }.apply(&mut model, &mut batch);
         wal.write(&mut batch).unwrap();
         wal.sync().unwrap();
@@ -326,7 +336,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
         segment_bytes: 64 << 10,
         salt: 1,
     };
-    let mut exhausted = 0;
+    let mut rejected_votes = 0;
 
     for seed in 0..diwan_sim_cluster::sample_size(100) {
         let mut random = Random::new(seed);
@@ -342,25 +352,7 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
         let mut rejected = 0;
         for _ in 0..1_000 {
             let mut expected_model = model.clone();
-            let op = match random.below(if rejected < 30 { 50 } else { 2_000 }) {
-                // Keep writing votes after entries are rejected, until votes are also rejected.
-                50.. => Operation::HardState {
-                    group: 1 + random.below(6),
-                    term: 3,
-                    vote: random.below(9) as usize,
-                },
-                0..2 => Operation::Compact {
-                    group: 1 + random.below(6),
-                    ahead: random.below(4),
-                },
-                _ => Operation::Append {
-                    group: 1 + random.below(6),
-                    back: 0,
-                    count: 1,
-                    bytes: live_bytes_per_block + random.below(500) as usize,
-                    term: 1,
-                },
-            };
+            let op = random_filling_op(&mut random, rejected, live_bytes_per_block);
 
             let is_vote = matches!(op, Operation::HardState { .. });
             op.apply(&mut expected_model, &mut batch);
@@ -369,13 +361,14 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
                 Err(Error::Full) => {
                     batch.clear();
                     rejected += 1;
-                    exhausted += u64::from(is_vote);
+                    rejected_votes += u64::from(is_vote);
                 }
                 Err(error) => panic!("seed {seed}: {error}"),
             }
 
             wal.sync().unwrap();
             wal.maintain(random.below(32 << 10)).unwrap();
+            // Sometimes restart the process.
             if random.chance(1, 200) {
                 drop(wal);
                 disk = disk.kill();
@@ -391,20 +384,14 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
             }
         }
 
+        // With space again, maintenance restores the reserve and an entry is accepted.
         disk.set_capacity(None);
         for _ in 0..40 {
             wal.maintain(1 << 20).unwrap();
             wal.sync().unwrap();
         }
 
-        Operation::Append {
-            group: 9,
-            back: 0,
-            count: 1,
-            bytes: DENSE_BYTES,
-            term: 1,
-        }
-        .apply(&mut model, &mut batch);
+        dense_append(9, 1).apply(&mut model, &mut batch);
 
         let written = wal.write(&mut batch);
         assert!(
@@ -415,10 +402,35 @@ fn log_with_exhausted_reserve_recovers_when_space_returns() {
         assert_reads(&wal, &model);
     }
 
+    // The runs must have exhausted the reserve often enough.
     assert!(
-        exhausted > diwan_sim_cluster::sample_size(1_000),
-        "{exhausted}"
+        rejected_votes > diwan_sim_cluster::sample_size(1_000),
+        "{rejected_votes}"
     );
+}
+
+/// Returns an operation that fills the disk: mostly an append, and mostly a vote once 30 writes
+/// have been rejected.
+fn random_filling_op(random: &mut Random, rejected: u32, live_bytes_per_block: usize) -> Operation {
+    match random.below(if rejected < 30 { 50 } else { 2_000 }) {
+        // Keep writing votes after entries are rejected, until votes are also rejected.
+        50.. => Operation::HardState {
+            group: 1 + random.below(6),
+            term: 3,
+            vote: random.below(9) as usize,
+        },
+        0..2 => Operation::Compact {
+            group: 1 + random.below(6),
+            ahead: random.below(4),
+        },
+        _ => Operation::Append {
+            group: 1 + random.below(6),
+            back: 0,
+            count: 1,
+            bytes: live_bytes_per_block + random.below(500) as usize,
+            term: 1,
+        },
+    }
 }
 
 /// A log can be reopened with a different segment size.
@@ -450,7 +462,8 @@ fn log_can_be_reopened_with_a_different_segment_size() {
         }
         wal.write(&mut batch).unwrap();
 
-        // Write the largest batch that the options allow.
+        // Write the largest batch that the options allow: a segment without its two header blocks,
+        // a batch header and a record header.
         let max = segment_bytes as usize - 8192 - 64 - 36;
         let last = model.get(&3).map_or(0, support::GroupModel::last);
         let large = Entry {

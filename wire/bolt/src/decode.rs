@@ -83,73 +83,14 @@ pub enum DecodeError {
 /// Returns an error if the bytes are not a valid Bolt frame. The caller must then close the
 /// connection.
 pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, DecodeError> {
-    let Some(&protocol) = input.first() else {
-        return Ok(Decoded::Incomplete { bytes: 20 });
-    };
-    // Offsets of the type byte and of what follows the codec byte depend on the version.
-    let (is_v2, type_offset) = match protocol {
-        1 => (false, 1),
-        2 => (true, 2),
-        other => return Err(DecodeError::Protocol(other)),
+    let (head, fixed_header) = match decode_fixed_header(input)? {
+        FixedHeader::Complete(head, fixed_header) => (head, fixed_header),
+        FixedHeader::Incomplete { bytes } => return Ok(Decoded::Incomplete { bytes }),
     };
 
-    if is_v2
-        && let Some(&version) = input.get(1)
-        && !(1..=2).contains(&version)
-    {
-        return Err(DecodeError::Version(version));
-    }
-
-    let Some(&type_byte) = input.get(type_offset) else {
-        return Ok(Decoded::Incomplete { bytes: 20 });
-    };
-
-    let field_offset = type_offset + 9 + usize::from(is_v2);
-    let (field_bytes, head_bytes) = match type_byte {
-        0 => (2, field_offset + 2 + 8),
-        1 | 2 => (4, field_offset + 4 + 8),
-        value => {
-            return Err(DecodeError::Type {
-                offset: type_offset,
-                value,
-            });
-        }
-    };
-
-    let Some(fixed_header) = input.get(..head_bytes) else {
-        return Ok(Decoded::Incomplete { bytes: head_bytes });
-    };
-
-    let kind = match type_byte {
-        0 => Kind::Response {
-            status: read_u16_at(fixed_header, field_offset),
-        },
-        1 => Kind::Request {
-            timeout_ms: read_i32_at(fixed_header, field_offset),
-        },
-        _ => Kind::Oneway {
-            timeout_ms: read_i32_at(fixed_header, field_offset),
-        },
-    };
-
-    let head = Head {
-        version: match (is_v2, fixed_header[1]) {
-            (false, _) => Version::V1,
-            (true, 1) => Version::V2,
-            (true, _) => Version::V2Crc,
-        },
-        kind,
-        command: Command::from_code(read_u16_at(fixed_header, type_offset + 1)),
-        id: read_i32_at(fixed_header, type_offset + 4) as u32,
-        codec: fixed_header[type_offset + 8],
-        switch: if is_v2 {
-            fixed_header[type_offset + 9]
-        } else {
-            0
-        },
-    };
-
-    let lengths_offset = field_offset + field_bytes;
+    // The fixed header ends with three lengths, which Java reads as signed numbers.
+    let head_bytes = fixed_header.len();
+    let lengths_offset = head_bytes - LENGTHS_BYTES;
     let class_bytes = non_negative_length(
         read_u16_at(fixed_header, lengths_offset) as i16 as i32,
         lengths_offset,
@@ -203,6 +144,98 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
         },
         bytes,
     })
+}
+
+/// Size of the shortest fixed header, which is that of a version 1 response.
+const FIXED_HEADER_BYTES_MIN: usize = 20;
+/// Size of the lengths of the class name (2), the header (2) and the content (4).
+const LENGTHS_BYTES: usize = 8;
+
+enum FixedHeader<'a> {
+    /// The decoded fields, and all bytes of the fixed header.
+    Complete(Head, &'a [u8]),
+    /// The input must have at least this many bytes.
+    Incomplete { bytes: usize },
+}
+
+/// Decodes the fixed header at the start of `input`, except for its lengths.
+///
+/// Its fields are: protocol, version (only in protocol 2), type, command (2 bytes), command
+/// version, request ID (4), codec, switch (only in protocol 2), status (2) or timeout (4), and the
+/// lengths.
+#[inline]
+fn decode_fixed_header(input: &[u8]) -> Result<FixedHeader<'_>, DecodeError> {
+    let Some(&protocol) = input.first() else {
+        return Ok(FixedHeader::Incomplete {
+            bytes: FIXED_HEADER_BYTES_MIN,
+        });
+    };
+    // Offsets of the type byte and of what follows the codec byte depend on the version.
+    let (is_v2, type_offset) = match protocol {
+        1 => (false, 1),
+        2 => (true, 2),
+        other => return Err(DecodeError::Protocol(other)),
+    };
+
+    if is_v2
+        && let Some(&version) = input.get(1)
+        && !(1..=2).contains(&version)
+    {
+        return Err(DecodeError::Version(version));
+    }
+
+    let Some(&type_byte) = input.get(type_offset) else {
+        return Ok(FixedHeader::Incomplete {
+            bytes: FIXED_HEADER_BYTES_MIN,
+        });
+    };
+
+    // A response (type 0) has a status here. A request or a one-way request has a timeout.
+    let field_offset = type_offset + 9 + usize::from(is_v2);
+    let head_bytes = match type_byte {
+        0 => field_offset + 2 + LENGTHS_BYTES,
+        1 | 2 => field_offset + 4 + LENGTHS_BYTES,
+        value => {
+            return Err(DecodeError::Type {
+                offset: type_offset,
+                value,
+            });
+        }
+    };
+
+    let Some(fixed_header) = input.get(..head_bytes) else {
+        return Ok(FixedHeader::Incomplete { bytes: head_bytes });
+    };
+
+    let kind = match type_byte {
+        0 => Kind::Response {
+            status: read_u16_at(fixed_header, field_offset),
+        },
+        1 => Kind::Request {
+            timeout_ms: read_i32_at(fixed_header, field_offset),
+        },
+        _ => Kind::Oneway {
+            timeout_ms: read_i32_at(fixed_header, field_offset),
+        },
+    };
+
+    let head = Head {
+        version: match (is_v2, fixed_header[1]) {
+            (false, _) => Version::V1,
+            (true, 1) => Version::V2,
+            (true, _) => Version::V2Crc,
+        },
+        kind,
+        command: Command::from_code(read_u16_at(fixed_header, type_offset + 1)),
+        id: read_i32_at(fixed_header, type_offset + 4) as u32,
+        codec: fixed_header[type_offset + 8],
+        switch: if is_v2 {
+            fixed_header[type_offset + 9]
+        } else {
+            0
+        },
+    };
+    Ok(FixedHeader::Complete(head, fixed_header))
 }
 
 fn non_negative_length(value: i32, offset: usize, field: &'static str) -> Result<u64, DecodeError> {

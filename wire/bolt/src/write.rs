@@ -40,6 +40,7 @@ impl<'a> FrameWriter<'a> {
             fixed_len += bytes.len();
         };
 
+        // The protocol code, and for protocol 2 its version. The frame's type follows.
         match head.version {
             Version::V1 => append(&[1]),
             Version::V2 => append(&[2, 1]),
@@ -52,7 +53,7 @@ impl<'a> FrameWriter<'a> {
         }]);
 
         append(&head.command.code().to_be_bytes());
-        append(&[1]);
+        append(&[1]); // The command's version.
         append(&head.id.to_be_bytes());
         append(&[head.codec]);
         if head.version != Version::V1 {

@@ -34,12 +34,16 @@ impl<'a> AttachmentMap<'a> {
         // The attachments follow the arguments or the result, so count the values to skip.
         let values_to_skip = match frame.head.kind {
             Kind::Request { .. } => {
+                // Four strings precede the parameter types: the protocol version, the service, its
+                // version and the method.
                 for _ in 0..4 {
                     decoder.str().ok()?;
                 }
                 count_parameters(&decoder.str().ok()?.unwrap_or_default()).ok()?
             }
             Kind::Response { status } if status == Status::Ok as u8 => {
+                // A flag shows whether attachments follow, and whether the result is omitted as
+                // null.
                 let flag = decoder
                     .int()
                     .ok()
@@ -53,6 +57,7 @@ impl<'a> AttachmentMap<'a> {
             decoder.skip().ok()?;
         }
 
+        // Record each string entry with its byte range, and the position of the map's end.
         let mut map = decoder.map_begin().ok()??;
         let mut entries = Vec::new();
         loop {

@@ -31,6 +31,8 @@ pub fn fuzz_frames(data: &[u8]) {
             })
         );
 
+        // A request's body is read in each way that its users do. Its path must fit in an error
+        // response.
         if matches!(head.kind, Kind::Request { .. }) {
             let body = RequestBody::new(head.serialization, frame.body);
             if let Ok(request_head) = body.head() {
@@ -76,6 +78,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         out
     };
 
+    // A short Hessian string is its length and its bytes. The integer 1 and the attachments follow.
     let mut hessian = Vec::new();
     for field in [
         "2.0.2",
@@ -90,6 +93,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     hessian.extend_from_slice(b"\x91H\x05group\x01g\x07timeout\xd4\x00\x00Z");
 
+    // In fastjson2, each value has a length prefix, and the tag of a short ASCII string is 73 plus
+    // its length.
     let mut fastjson2 = Vec::new();
     for field in [
         "2.0.2",
@@ -127,6 +132,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         &attachments,
     );
 
+    // Serialization 2 is Hessian, and 23 is fastjson2.
     vec![
         request_frame(2, &hessian),
         request_frame(23, &fastjson2),

@@ -13,6 +13,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use diwan_wire_hessian::testing::{generate, generate_readable};
 use diwan_wire_hessian::{Decoder, Dialect, Encode, Encoder, Error, Limits, Value};
 
+/// Re-encodes, describes or generates Hessian values, for comparison with other implementations.
 fn main() -> io::Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();

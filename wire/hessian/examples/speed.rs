@@ -97,39 +97,48 @@ fn main() {
     });
 
     for dialect in [Dialect::Draft, Dialect::Final] {
-        let mut bytes = Vec::new();
-        order.encode(&mut Encoder::new(dialect, &mut bytes));
-        println!("{dialect:?}: {} bytes", bytes.len());
-
-        let mut out = Vec::with_capacity(4096);
-        measure(&format!("{dialect:?} encode typed"), &mut || {
-            out.clear();
-            black_box(&order).encode(&mut Encoder::new(dialect, &mut out));
-            black_box(&out);
-        });
-
-        let decoder = || Decoder::with(black_box(&bytes), Some(dialect), Limits::default());
-        measure(&format!("{dialect:?} decode typed"), &mut || {
-            black_box(Order::decode(&mut decoder()).expect("an order"));
-        });
-        measure(&format!("{dialect:?} decode typed, lent"), &mut || {
-            black_box(LentOrder::decode(&mut decoder()).expect("an order"));
-        });
-        measure(&format!("{dialect:?} decode value"), &mut || {
-            black_box(decoder().value().expect("a value"));
-        });
-        measure(&format!("{dialect:?} skip"), &mut || {
-            decoder().skip().expect("a value");
-        });
-
-        let value = decoder().value().expect("a value");
-        measure(&format!("{dialect:?} encode value"), &mut || {
-            out.clear();
-            black_box(&value).encode(&mut Encoder::new(dialect, &mut out));
-            black_box(&out);
-        });
+        measure_order(dialect, &order, measure);
     }
+    measure_recorded_requests(measure);
+}
 
+/// Measures encoding and decoding of `order`, as its own type and as a generic value.
+fn measure_order(dialect: Dialect, order: &Order, measure: impl Fn(&str, &mut dyn FnMut())) {
+    let mut bytes = Vec::new();
+    order.encode(&mut Encoder::new(dialect, &mut bytes));
+    println!("{dialect:?}: {} bytes", bytes.len());
+
+    let mut out = Vec::with_capacity(4096);
+    measure(&format!("{dialect:?} encode typed"), &mut || {
+        out.clear();
+        black_box(order).encode(&mut Encoder::new(dialect, &mut out));
+        black_box(&out);
+    });
+
+    let decoder = || Decoder::with(black_box(&bytes), Some(dialect), Limits::default());
+    measure(&format!("{dialect:?} decode typed"), &mut || {
+        black_box(Order::decode(&mut decoder()).expect("an order"));
+    });
+    measure(&format!("{dialect:?} decode typed, lent"), &mut || {
+        black_box(LentOrder::decode(&mut decoder()).expect("an order"));
+    });
+    measure(&format!("{dialect:?} decode value"), &mut || {
+        black_box(decoder().value().expect("a value"));
+    });
+    measure(&format!("{dialect:?} skip"), &mut || {
+        decoder().skip().expect("a value");
+    });
+
+    let value = decoder().value().expect("a value");
+    measure(&format!("{dialect:?} encode value"), &mut || {
+        out.clear();
+        black_box(&value).encode(&mut Encoder::new(dialect, &mut out));
+        black_box(&out);
+    });
+}
+
+/// Measures decoding and skipping of requests that were recorded from Java.
+fn measure_recorded_requests(measure: impl Fn(&str, &mut dyn FnMut())) {
     for (name, frame) in [
         (
             "echo100",

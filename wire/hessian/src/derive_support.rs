@@ -261,6 +261,7 @@ where
         return Err(d.other_class(head, class));
     }
 
+    // The object has the constant's name in its field `name`.
     let mut decoded = None;
     for index in 0..d.field_count(head) {
         if d.field_bytes(head, index) != b"name" {

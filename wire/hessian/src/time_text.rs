@@ -56,6 +56,8 @@ pub fn from_handle(class: &str, value: ValueRef<'_>) -> Option<(&'static str, St
     Some((key, format_handle(handle, value)?))
 }
 
+/// Formats one of Hessian's `java.time` wrapper objects as ISO 8601 text. `handle` is the simple
+/// name of its class. Returns `None` for another class or a missing field.
 fn format_handle(handle: &str, value: ValueRef<'_>) -> Option<String> {
     let number = |name: &str| value.get(name)?.as_i64();
     let format_field = |name: &str, handle: &str| format_handle(handle, value.get(name)?);
@@ -166,6 +168,8 @@ pub fn is_known(class: &str) -> bool {
         .any(|(_, java_class, _)| *java_class == class)
 }
 
+/// Parses ISO 8601 text into one of Hessian's `java.time` wrapper objects. `handle` is the simple
+/// name of its class. Returns `None` for another class or invalid text.
 fn parse_handle(handle: &str, text: &str) -> Option<Value<'static>> {
     let object = |fields: Vec<(&'static str, Value<'static>)>| {
         Some(Value::object(&format!("{PACKAGE}{handle}"), fields))
@@ -219,6 +223,7 @@ fn parse_handle(handle: &str, text: &str) -> Option<Value<'static>> {
             ])
         }
         "ZonedDateTimeHandle" => {
+            // Without a zone in brackets, the offset serves as the zone.
             let (text, zone) = match text
                 .strip_suffix(']')
                 .and_then(|without_bracket| without_bracket.split_once('['))
@@ -241,15 +246,7 @@ fn parse_handle(handle: &str, text: &str) -> Option<Value<'static>> {
             ])
         }
         "PeriodHandle" => {
-            let mut parts = [0; 3];
-            let mut rest = text.strip_prefix('P')?;
-            for (part, unit) in parts.iter_mut().zip(['Y', 'M', 'D']) {
-                if let Some((number, after)) = rest.split_once(unit) {
-                    (*part, rest) = (number.parse().ok()?, after);
-                }
-            }
-            let [years, months, days] = parts;
-            rest.is_empty().then_some(())?;
+            let [years, months, days] = parse_period(text)?;
             object(vec![
                 ("years", int(years)?),
                 ("months", int(months)?),
@@ -262,6 +259,7 @@ fn parse_handle(handle: &str, text: &str) -> Option<Value<'static>> {
             object(vec![("year", int(year)?), ("month", int(month.into())?)])
         }
         "MonthDayHandle" => {
+            // 2000 is a leap year, so February 29 is valid.
             let Date { month, day, .. } =
                 parse_date(&format!("2000-{}", text.strip_prefix("--")?))?;
             object(vec![
@@ -273,6 +271,18 @@ fn parse_handle(handle: &str, text: &str) -> Option<Value<'static>> {
         "ZoneOffsetHandle" => object(vec![("seconds", int(parse_offset(text)?)?)]),
         _ => None,
     }
+}
+
+/// Parses a period such as `P1Y2M3D` into years, months and days. Each part is optional.
+fn parse_period(text: &str) -> Option<[i64; 3]> {
+    let mut parts = [0; 3];
+    let mut rest = text.strip_prefix('P')?;
+    for (part, unit) in parts.iter_mut().zip(['Y', 'M', 'D']) {
+        if let Some((number, after)) = rest.split_once(unit) {
+            (*part, rest) = (number.parse().ok()?, after);
+        }
+    }
+    rest.is_empty().then_some(parts)
 }
 
 /// Parses a date that exists in the calendar and is within the range of Java's `LocalDate`.

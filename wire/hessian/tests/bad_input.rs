@@ -138,6 +138,7 @@ fn cycles_decode_only_as_dynamic_or_shared_values() {
         value.encode(&mut Encoder::new(dialect.expect("given"), &mut reencoded));
         assert_eq!(reencoded, input);
 
+        // A type that owns its children cannot hold the cycle, but `Shared` can.
         let error = typed_error::<Node>(dialect, &input);
         let target = NODE_DRAFT.len();
         assert!(
@@ -191,11 +192,13 @@ fn exponential_references_exhaust_the_element_budget() {
         input.push(0x7a); // container `number + 1`: two references to the previous one
         input.extend(reference.repeat(2));
     }
+
     #[derive(Debug)]
     enum Bomb {
         Leaf,
         List(#[expect(dead_code, reason = "only its size matters")] Vec<Bomb>),
     }
+
     impl<'de> Decode<'de> for Bomb {
         fn decode(d: &mut Decoder<'de>) -> diwan_wire_hessian::Result<Self> {
             if matches!(d.int(), Ok(1 | 2)) {
@@ -204,6 +207,7 @@ fn exponential_references_exhaust_the_element_budget() {
             unreachable!("lists are read by `Lists`")
         }
     }
+
     /// Decodes nested lists with numbers at the deepest level.
     fn read_nested_lists(d: &mut Decoder<'_>, level: u32) -> diwan_wire_hessian::Result<Bomb> {
         let Some(mut head) = d.list_begin()? else {
@@ -229,6 +233,7 @@ fn exponential_references_exhaust_the_element_budget() {
         },
     );
 
+    // Typed decoding follows the references, so it must stop at the limit.
     let mut head = d.list_begin().expect("a list").expect("not null");
     let mut error = None;
     for level in 1..=100 {
@@ -362,6 +367,7 @@ fn negative_lengths_are_rejected() {
 
 #[test]
 fn undefined_class_type_and_reference_indexes_are_rejected() {
+    // Objects of a class that has not been defined.
     assert!(matches!(
         value_error(DRAFT, b"o\x90"),
         Error::ClassIndex {
@@ -383,6 +389,7 @@ fn undefined_class_type_and_reference_indexes_are_rejected() {
         Error::ClassIndex { .. }
     ));
 
+    // Back references to a container that does not exist.
     assert!(matches!(
         value_error(DRAFT, b"\x4a\x00"),
         Error::Reference {
@@ -408,6 +415,7 @@ fn undefined_class_type_and_reference_indexes_are_rejected() {
         Error::Reference { index: -1, .. }
     ));
 
+    // Lists and maps with a type name that has not been defined.
     assert!(matches!(
         value_error(DRAFT, b"v\x90\x90"),
         Error::TypeIndex {
@@ -446,7 +454,8 @@ fn gadget_classes_are_plain_data_and_can_be_denied() {
     for gadget in gadgets {
         for dialect in [Dialect::Draft, Dialect::Final] {
             let object = Value::object(gadget, [("command", Value::str("rm -rf /"))]);
-            let carriers = [
+            // The class can be named by an object, an array, a map, or a nested object.
+            let values = [
                 object.clone(),
                 Value::list(Some(&format!("[{gadget}")), []),
                 Value::map(Some(gadget), []),
@@ -456,12 +465,12 @@ fn gadget_classes_are_plain_data_and_can_be_denied() {
                 ),
             ];
 
-            for carrier in carriers {
+            for value in values {
                 let mut input = Vec::new();
-                carrier.encode(&mut Encoder::new(dialect, &mut input));
+                value.encode(&mut Encoder::new(dialect, &mut input));
                 assert_eq!(
                     new_decoder(Some(dialect), &input).value().as_ref(),
-                    Ok(&carrier)
+                    Ok(&value)
                 );
 
                 for read in [

@@ -105,6 +105,7 @@ fn unknown_fields_are_skipped_and_missing_fields_get_defaults() {
         );
     }
 
+    // Another class is rejected, and null needs an `Option`.
     let other_object = Value::object("com.x.Other", []);
     let error = decode_exact::<Item>(
         Dialect::Draft,
@@ -304,6 +305,7 @@ fn class_name_selects_the_enum_variant() {
             Ok(shapes)
         );
 
+        // The second item is a back reference.
         let mut b = diwan_wire_hessian::Builder::new();
         let side = b.int(2);
         let object = b.object("com.x.Square", &[("side", side)]);
@@ -314,6 +316,7 @@ fn class_name_selects_the_enum_variant() {
             Ok(vec![square.clone(), square.clone()])
         );
 
+        // An unknown class is rejected, unless the enum has a fallback variant.
         let unknown = encode_to_bytes(dialect, &Value::object("com.x.Hexagon", []));
         let error = decode_exact::<Shape>(dialect, &unknown);
         assert!(
@@ -447,6 +450,7 @@ struct Tree {
 #[test]
 fn shared_objects_keep_their_identity() {
     for dialect in BOTH_DIALECTS {
+        // The leaf has two parents, and `left` refers back to the root.
         let leaf = Shared::new(Tree {
             name: "leaf".into(),
             ..Tree::default()
@@ -703,6 +707,8 @@ fn values_are_send_and_encode_is_object_safe() {
 #[test]
 fn map_decodes_as_an_object_with_keys_as_field_names() {
     for dialect in BOTH_DIALECTS {
+        // The root holds a list of three typed maps, an untyped map, and a list with a map of
+        // another class.
         let mut b = diwan_wire_hessian::Builder::new();
         let radius = (b.str("radius"), b.double(1.5));
         let unknown = (b.int(7), b.str("no field"));
@@ -714,7 +720,8 @@ fn map_decodes_as_an_object_with_keys_as_field_names() {
         let root = b.list(None, &[list, untyped, other_list]);
         let root = b.finish(root);
 
-        let bytes = |path: &[usize]| {
+        // Encodes the item that these indexes lead to.
+        let encode_item = |path: &[usize]| {
             let node = path.iter().fold(root.root(), |node, &index| {
                 node.items().nth(index).expect("an item")
             });
@@ -723,32 +730,33 @@ fn map_decodes_as_an_object_with_keys_as_field_names() {
 
         let circle = Circle { radius: 1.5 };
         assert_eq!(
-            decode_exact::<Circle>(dialect, &bytes(&[0, 0])),
+            decode_exact::<Circle>(dialect, &encode_item(&[0, 0])),
             Ok(circle.clone())
         );
         assert_eq!(
-            decode_exact::<Circle>(dialect, &bytes(&[1])),
+            decode_exact::<Circle>(dialect, &encode_item(&[1])),
             Ok(circle.clone())
         );
         // The second and third items are back references, so the type name is not repeated.
         assert_eq!(
-            decode_exact::<Vec<Circle>>(dialect, &bytes(&[0])),
+            decode_exact::<Vec<Circle>>(dialect, &encode_item(&[0])),
             Ok(vec![circle.clone(); 3])
         );
         assert_eq!(
-            decode_exact::<Vec<Shape>>(dialect, &bytes(&[0])),
+            decode_exact::<Vec<Shape>>(dialect, &encode_item(&[0])),
             Ok(vec![Shape::Circle(circle.clone()); 3])
         );
 
-        let shared = decode_exact::<Vec<Shared<Circle>>>(dialect, &bytes(&[0])).expect("circles");
+        let shared =
+            decode_exact::<Vec<Shared<Circle>>>(dialect, &encode_item(&[0])).expect("circles");
         assert!(Shared::ptr_eq(&shared[0], &shared[2]));
 
-        let result = decode_exact::<Vec<Circle>>(dialect, &bytes(&[2]));
+        let result = decode_exact::<Vec<Circle>>(dialect, &encode_item(&[2]));
         assert!(
             matches!(&result, Err(Error::Class { found, .. }) if &**found == "com.x.Pan"),
             "{result:?}"
         );
-        let result = decode_exact::<Vec<Shape>>(dialect, &bytes(&[2]));
+        let result = decode_exact::<Vec<Shape>>(dialect, &encode_item(&[2]));
         assert!(
             matches!(&result, Err(Error::Class { found, .. }) if &**found == "com.x.Pan"),
             "{result:?}"
@@ -759,6 +767,7 @@ fn map_decodes_as_an_object_with_keys_as_field_names() {
 /// Java serializes a value by its runtime class, which may be a subclass of the declared type.
 #[test]
 fn subclasses_decode_as_the_declared_type() {
+    /// Encodes an object in the draft dialect, with fields whose values are already encoded.
     fn encode_draft_object(class: &str, fields: &[(&str, &[u8])]) -> Vec<u8> {
         let mut bytes = vec![b'O', 0x90 + class.len() as u8];
         bytes.extend(class.bytes());
@@ -772,6 +781,7 @@ fn subclasses_decode_as_the_declared_type() {
         bytes
     }
 
+    // The subclasses of `java.util.Date` are objects with a date in their field `value`.
     let date = encode_to_bytes(Dialect::Draft, &Date(1_600_000_000_123));
     for class in ["java.sql.Timestamp", "java.sql.Date", "java.sql.Time"] {
         let bytes = encode_draft_object(class, &[("value", &date)]);
@@ -814,6 +824,7 @@ fn subclasses_decode_as_the_declared_type() {
     let error = decode_exact::<Date>(Dialect::Draft, b"\x01a").unwrap_err();
     assert!(error.to_string().contains("a date"), "{error}");
 
+    // An `EnumSet` is written as a proxy object, which decodes as a collection.
     let elements = encode_to_bytes(Dialect::Draft, &vec!["a".to_owned(), "b".to_owned()]);
     let set = encode_draft_object(
         "java.util.EnumSet$SerializationProxy",
@@ -828,6 +839,7 @@ fn subclasses_decode_as_the_declared_type() {
     let error = decode_exact::<Vec<String>>(Dialect::Draft, &without_elements).unwrap_err();
     assert!(error.to_string().contains("java.util.CollSer"), "{error}");
 
+    // `ZoneOffset` is a subclass of `ZoneId`.
     for (seconds, id) in [(0, "Z"), (28_800, "+08:00"), (-12_615, "-03:30:15")] {
         for dialect in BOTH_DIALECTS {
             let offset = ZoneOffset { seconds };

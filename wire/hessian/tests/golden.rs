@@ -86,7 +86,8 @@ fn typed_values_encode_to_the_java_bytes() {
         }
     }
 
-    for i in [
+    // The values lie on both sides of each boundary between two encodings.
+    for int in [
         0,
         -16,
         -17,
@@ -103,10 +104,10 @@ fn typed_values_encode_to_the_java_bytes() {
         i32::MIN,
         i32::MAX,
     ] {
-        assert_matches_golden(&format!("int:{i}"), i);
+        assert_matches_golden(&format!("int:{int}"), int);
     }
 
-    for l in [
+    for long in [
         -8,
         -9,
         15,
@@ -117,31 +118,31 @@ fn typed_values_encode_to_the_java_bytes() {
         2_147_483_648,
         i64::MIN,
     ] {
-        assert_matches_golden(&format!("long:{l}"), l);
+        assert_matches_golden(&format!("long:{long}"), long);
     }
 
-    for (name, d) in [
+    for (name, double) in [
         ("0.5", 0.5),
         ("0.1", 0.1),
         ("12.375", 12.375),
         ("1.0E300", 1e300),
         ("-32769.0", -32769.0),
     ] {
-        assert_matches_golden(&format!("double:{name}"), d);
+        assert_matches_golden(&format!("double:{name}"), double);
     }
 
-    for t in [0, 60_000, 894_621_091_000, -1, 128_849_018_880_000] {
-        assert_matches_golden(&format!("date:{t}"), Date(t));
+    for date_ms in [0, 60_000, 894_621_091_000, -1, 128_849_018_880_000] {
+        assert_matches_golden(&format!("date:{date_ms}"), Date(date_ms));
     }
 
-    for n in [0, 31, 32, 1024, 32_769, 65_537] {
-        assert_matches_golden(&format!("string:{n}"), "a".repeat(n));
+    for length in [0, 31, 32, 1024, 32_769, 65_537] {
+        assert_matches_golden(&format!("string:{length}"), "a".repeat(length));
     }
     assert_matches_golden("string:pairs", "😀".repeat(20_000));
     assert_matches_golden("string:odd-pairs", format!("a{}", "😀".repeat(20_000)));
 
-    for n in [0, 15, 16, 1024, 4094, 32_769] {
-        assert_matches_golden(&format!("bytes:{n}"), Bytes(vec![1; n]));
+    for length in [0, 15, 16, 1024, 4094, 32_769] {
+        assert_matches_golden(&format!("bytes:{length}"), Bytes(vec![1; length]));
     }
 
     assert_matches_golden("list:ints", vec![1, 2, 3]);
@@ -168,7 +169,7 @@ fn typed_values_encode_to_the_java_bytes() {
 
 /// Only decoding is checked for types whose field order or fields vary between Java versions.
 #[test]
-fn typed_values_decode_from_the_java_bytes() {
+fn time_values_decode_from_the_java_bytes() {
     let date = LocalDate {
         year: 2020,
         month: 3,
@@ -256,7 +257,12 @@ fn typed_values_decode_from_the_java_bytes() {
             offset: offset.clone(),
         };
         assert_decodes_to(dialect, "zoned-date-time", &zoned);
+    }
+}
 
+#[test]
+fn other_jdk_values_decode_from_the_java_bytes() {
+    for dialect in [Dialect::Draft, Dialect::Final] {
         assert_decodes_to(
             dialect,
             "decimal",

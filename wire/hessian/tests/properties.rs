@@ -127,6 +127,8 @@ fn any_throwable() -> impl Strategy<Value = Throwable> {
     })
 }
 
+/// Generates a struct with a field of every supported type. The strategies are grouped, because a
+/// tuple of strategies has a limited length.
 fn any_all_types() -> impl Strategy<Value = Everything> {
     let scalars = (
         any::<bool>(),

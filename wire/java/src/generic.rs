@@ -52,6 +52,8 @@ impl GenericConverter {
         Ok(())
     }
 
+    /// Writes a value recursively, converting between objects and their generic form. Fails if the
+    /// value is too deep or exceeds the byte budget.
     fn write_value(
         &mut self,
         value: ValueRef<'_>,
@@ -101,6 +103,7 @@ impl GenericConverter {
             Kind::Map => self.write_map(value, encoder, depth + 1)?,
             Kind::Object => {
                 let class = class.unwrap_or_default();
+                // In the generic form, a local date or time is a string.
                 if let Some(("$localDate" | "$localDateTime" | "$localTime", text)) =
                     from_handle(class, value).filter(|_| !self.to_objects)
                 {

@@ -160,6 +160,7 @@ impl ExecuteRequest {
     ) -> Result<Self, MalformedPacket> {
         let count = long_data.len();
         let mut reader = PayloadReader::new("statement execution", payload);
+        // The command byte.
         reader.take(1)?;
         let statement = reader.read_uint(4)? as u32;
         let flags = reader.read_uint(1)? as u8;
@@ -177,6 +178,7 @@ impl ExecuteRequest {
         }
 
         let null_bitmap = reader.take(count.div_ceil(8))?;
+        // A flag shows whether the types follow, or are those of the previous execution.
         let types = match reader.read_uint(1)? {
             0 => None,
             _ => Some(reader.read_parameter_types(count)?),

@@ -18,9 +18,9 @@ pub fn fuzz_all(data: &[u8]) {
     }
 
     if let Ok(login) = Login::read(data) {
-        let encoded = Login::read(&login.write());
+        let written = Login::read(&login.write());
         assert!(
-            encoded.is_ok_and(|reparsed| reparsed.user == login.user
+            written.is_ok_and(|reparsed| reparsed.user == login.user
                 && reparsed.auth_response == login.auth_response)
         );
     }
@@ -50,6 +50,7 @@ pub fn fuzz_all(data: &[u8]) {
         assert_eq!(FetchRequest::read(&fetch.write()), Ok(fetch));
     }
 
+    // Parse the input as an execution with zero to three parameters, one of which has long data.
     let long_data = [None, Some(b"long".to_vec()), None];
     for count in 0..=long_data.len() {
         if let Ok(mut bulk) = BulkExecute::read(data, count, &[]) {
@@ -61,8 +62,8 @@ pub fn fuzz_all(data: &[u8]) {
             ExecuteRequest::read(data, &long_data[..count], &[(8, false); 3][..count])
         {
             let parameters: Vec<_> = execute.parameters.iter().collect();
-            let encoded = ExecuteRequest::write(execute.statement, &parameters);
-            let reparsed = ExecuteRequest::read(&encoded, &vec![None; count], &[]);
+            let written = ExecuteRequest::write(execute.statement, &parameters);
+            let reparsed = ExecuteRequest::read(&written, &vec![None; count], &[]);
             assert!(reparsed.is_ok_and(|reparsed| reparsed.parameters == execute.parameters));
         }
     }

@@ -89,6 +89,8 @@ impl ServerHandshake {
 
         let version = reader.read_zero_terminated()?.to_vec();
         let connection = reader.read_uint(4)? as u32;
+        // The salt and the capabilities are each split in two parts. A filler byte follows the
+        // first.
         let mut salt = [0; SALT_BYTES];
         salt[..8].copy_from_slice(reader.take(8)?);
         reader.take(1)?;
@@ -103,6 +105,7 @@ impl ServerHandshake {
 
         // The second part of the salt has at least 13 bytes, including its terminating zero.
         let salt_rest_length = reader.read_uint(1)?.max(21) - 8;
+        // Of the ten reserved bytes, MariaDB uses the last four for its own capabilities.
         reader.take(6)?;
         let extended_capabilities = reader.read_uint(4)? as u32;
         let salt_rest = reader.take(usize::try_from(salt_rest_length).unwrap_or(usize::MAX))?;

@@ -45,6 +45,7 @@ impl Login {
 
         let packet_bytes_max = reader.read_uint(4)? as u32;
         let charset = reader.read_uint(1)? as u8;
+        // Of the 23 reserved bytes, MariaDB uses the last four for its own capabilities.
         reader.take(19)?;
         let extended_capabilities = reader.read_uint(4)? as u32;
 

@@ -87,6 +87,7 @@ impl OkPacket {
     /// Returns an error if the payload is not an OK packet.
     pub fn read(payload: &[u8]) -> Result<Self, MalformedPacket> {
         let mut reader = PayloadReader::new("OK packet", payload);
+        // An OK packet that ends a result set starts with 0xfe.
         if !matches!(reader.read_uint(1)?, 0x00 | 0xfe) {
             return reader.malformed_error();
         }
@@ -103,33 +104,7 @@ impl OkPacket {
         }
 
         if packet.status & ServerStatus::STATE_CHANGED != 0 && !reader.is_empty() {
-            let mut changes =
-                PayloadReader::new("session state", reader.read_length_encoded_bytes()?);
-            while !changes.is_empty() {
-                let kind = changes.read_uint(1)? as u8;
-                let data = changes.read_length_encoded_bytes()?;
-                let mut data_reader = PayloadReader::new("session state", data);
-                match kind {
-                    VARIABLE => {
-                        while !data_reader.is_empty() {
-                            let name = data_reader.read_length_encoded_bytes()?.to_vec();
-                            let value = data_reader.read_length_encoded_bytes()?.to_vec();
-                            packet.changes.push(SessionChange::Variable(name, value));
-                        }
-                    }
-                    SCHEMA => {
-                        let name = data_reader.read_length_encoded_bytes()?.to_vec();
-                        packet.changes.push(SessionChange::Schema(name));
-                    }
-                    TRANSACTION => {
-                        let state = data_reader.read_length_encoded_bytes()?.to_vec();
-                        packet.changes.push(SessionChange::Transaction(state));
-                    }
-                    kind => packet
-                        .changes
-                        .push(SessionChange::Other(kind, data.to_vec())),
-                }
-            }
+            packet.changes = read_session_changes(reader.read_length_encoded_bytes()?)?;
         }
 
         Ok(packet)
@@ -158,32 +133,7 @@ impl OkPacket {
         }
 
         if has_changes {
-            let mut encoded_changes = Vec::new();
-            for change in &self.changes {
-                let mut data = Vec::new();
-                let kind = match change {
-                    SessionChange::Variable(name, value) => {
-                        write_length_encoded_bytes(&mut data, name);
-                        write_length_encoded_bytes(&mut data, value);
-                        VARIABLE
-                    }
-                    SessionChange::Schema(name) => {
-                        write_length_encoded_bytes(&mut data, name);
-                        SCHEMA
-                    }
-                    SessionChange::Transaction(state) => {
-                        write_length_encoded_bytes(&mut data, state);
-                        TRANSACTION
-                    }
-                    SessionChange::Other(kind, other_data) => {
-                        data.clone_from(other_data);
-                        *kind
-                    }
-                };
-                encoded_changes.push(kind);
-                write_length_encoded_bytes(&mut encoded_changes, &data);
-            }
-            write_length_encoded_bytes(&mut out, &encoded_changes);
+            write_length_encoded_bytes(&mut out, &encode_session_changes(&self.changes));
         }
 
         out
@@ -196,6 +146,66 @@ impl OkPacket {
         let status = (self.status & !ServerStatus::STATE_CHANGED).to_le_bytes();
         vec![0xfe, low, high, status[0], status[1]]
     }
+}
+
+/// Parses the session state of an OK packet. Each change has a kind and length-encoded data.
+fn read_session_changes(state: &[u8]) -> Result<Vec<SessionChange>, MalformedPacket> {
+    let mut changes = Vec::new();
+    let mut reader = PayloadReader::new("session state", state);
+    while !reader.is_empty() {
+        let kind = reader.read_uint(1)? as u8;
+        let data = reader.read_length_encoded_bytes()?;
+        let mut data_reader = PayloadReader::new("session state", data);
+        match kind {
+            VARIABLE => {
+                while !data_reader.is_empty() {
+                    let name = data_reader.read_length_encoded_bytes()?.to_vec();
+                    let value = data_reader.read_length_encoded_bytes()?.to_vec();
+                    changes.push(SessionChange::Variable(name, value));
+                }
+            }
+            SCHEMA => {
+                let name = data_reader.read_length_encoded_bytes()?.to_vec();
+                changes.push(SessionChange::Schema(name));
+            }
+            TRANSACTION => {
+                let state = data_reader.read_length_encoded_bytes()?.to_vec();
+                changes.push(SessionChange::Transaction(state));
+            }
+            kind => changes.push(SessionChange::Other(kind, data.to_vec())),
+        }
+    }
+    Ok(changes)
+}
+
+/// Encodes the session state of an OK packet.
+fn encode_session_changes(changes: &[SessionChange]) -> Vec<u8> {
+    let mut encoded_changes = Vec::new();
+    for change in changes {
+        let mut data = Vec::new();
+        let kind = match change {
+            SessionChange::Variable(name, value) => {
+                write_length_encoded_bytes(&mut data, name);
+                write_length_encoded_bytes(&mut data, value);
+                VARIABLE
+            }
+            SessionChange::Schema(name) => {
+                write_length_encoded_bytes(&mut data, name);
+                SCHEMA
+            }
+            SessionChange::Transaction(state) => {
+                write_length_encoded_bytes(&mut data, state);
+                TRANSACTION
+            }
+            SessionChange::Other(kind, other_data) => {
+                data.clone_from(other_data);
+                *kind
+            }
+        };
+        encoded_changes.push(kind);
+        write_length_encoded_bytes(&mut encoded_changes, &data);
+    }
+    encoded_changes
 }
 
 /// An error packet from a server.

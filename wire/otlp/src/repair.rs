@@ -68,6 +68,8 @@ pub fn repair_protobuf(shape: MessageType, message: &[u8]) -> Option<RepairedReq
     Some(RepairedRequest { bytes, strings })
 }
 
+/// Returns a copy of a protobuf message in which invalid UTF-8 in string fields is replaced, or
+/// `None` if nothing needs repair. `repaired_count` counts the changed strings.
 fn repair_message(
     shape: MessageType,
     message: &[u8],
@@ -77,6 +79,7 @@ fn repair_message(
     let mut out = Vec::new();
     let mut copied_end = 0;
     let mut fields = Fields(message);
+    // `rest` starts at the current field. The loop stops at the end or at a malformed field.
     while let (rest, Some(Some((number, field)))) = (fields.0, fields.next()) {
         let Field::Bytes(content) = field else {
             continue;
@@ -94,6 +97,7 @@ fn repair_message(
             _ => None,
         };
 
+        // Copy the unchanged fields before this one, and write it again with wire type 2 (bytes).
         if let Some(repaired) = repaired {
             out.extend_from_slice(&message[copied_end..message.len() - rest.len()]);
             encode_varint(number << 3 | 2, &mut out);
@@ -126,6 +130,7 @@ pub fn repair_json(json: &[u8]) -> Option<RepairedRequest> {
     while let Some(&first) = rest.first() {
         let out = &mut repaired.bytes;
         let length = match (first, parse_unicode_escape(rest)) {
+            // A complete surrogate pair is valid. A lone surrogate is replaced.
             (_, Some(0xd800..0xdc00))
                 if matches!(
                     parse_unicode_escape(&rest[ESCAPE_BYTES..]),
@@ -150,6 +155,7 @@ pub fn repair_json(json: &[u8]) -> Option<RepairedRequest> {
                 out.extend_from_slice(&rest[..length]);
                 length
             }
+            // A quote ends a string, which is counted if it was changed.
             (b'"', _) => {
                 out.push(first);
                 repaired.strings += u64::from(std::mem::take(&mut is_changed));

@@ -169,7 +169,9 @@ pub fn is_success(result: &str) -> bool {
 }
 
 impl From<ZipkinSpan> for Span {
+    /// Converts a Zipkin span, whose times are in microseconds, to an OTLP span.
     fn from(span: ZipkinSpan) -> Self {
+        // A span without a timestamp starts at its first annotation.
         let times = span.annotations.iter().map(|item| item.timestamp);
         let inferred_start = times.filter(|time| span.timestamp == 0 && *time > 0).min();
         let start = inferred_start
@@ -195,6 +197,7 @@ impl From<ZipkinSpan> for Span {
         // A tag replaces the attribute that was derived under its name.
         attributes.retain(|derived| !span.tags.contains_key(&derived.key));
 
+        // The tag `error` is a flag or a message.
         let error_message = match span.tags.get("error").map(String::as_str) {
             Some("true") => Some(String::new()),
             Some(error_message) if error_message != "false" => Some(error_message.to_owned()),

@@ -126,6 +126,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     .write(&mut out);
     seeds.push(out);
 
+    // A batch of two messages, each with a 16-byte header, the body "x" and no properties.
     let mut batch_entry = vec![0; 16];
     batch_entry.extend([0, 0, 0, 1, b'x', 0, 0]);
     seeds.push(batch_entry.repeat(2));

@@ -153,16 +153,16 @@ impl<'a> Message<'a> {
         let reconsume_times = cursor.read_i32()?;
         let prepared_offset = cursor.read_i64()?;
 
-        let body = cursor.read_i32()? as u32 as usize;
-        let body = cursor.take(body)?;
-        let topic = if has_long_topic {
+        let body_bytes = cursor.read_i32()? as u32 as usize;
+        let body = cursor.take(body_bytes)?;
+        let topic_bytes = if has_long_topic {
             cursor.read_u16()?
         } else {
             usize::from(cursor.take(1)?[0])
         };
-        let topic = cursor.read_str(topic)?;
-        let properties = cursor.read_u16()?;
-        let properties = cursor.read_str(properties)?;
+        let topic = cursor.read_str(topic_bytes)?;
+        let properties_bytes = cursor.read_u16()?;
+        let properties = cursor.read_str(properties_bytes)?;
 
         let message = Self {
             topic,

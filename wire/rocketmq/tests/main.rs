@@ -107,6 +107,7 @@ fn invalid_lengths_and_headers_are_rejected() {
     let too_long = [1, 0, 0, 1, 0, 0, 0, 0];
     assert_eq!(decode_error(&too_long), FrameError::Length((16 << 20) + 1));
 
+    // A header that is longer than its command.
     let header = decode_error(&[0, 0, 0, 8, 0, 0, 0, 5, 0, 0, 0, 0]);
     let expected = FrameError::HeaderLength {
         header: 5,
@@ -114,6 +115,7 @@ fn invalid_lengths_and_headers_are_rejected() {
     };
     assert_eq!(header, expected);
 
+    // The header formats are JSON (0) and binary (1).
     assert_eq!(
         decode_error(&build_frame(2, b"{}", b"")),
         FrameError::Form(2)
@@ -130,6 +132,7 @@ fn invalid_lengths_and_headers_are_rejected() {
         ));
     }
 
+    // A binary header that is too short.
     assert!(matches!(
         decode_error(&build_frame(1, &[0; 12], b"")),
         FrameError::Header { at: 17, .. }

@@ -264,6 +264,8 @@ impl<'a> BodyReader<'a> {
         (0..count).map(|_| self.read_i32()).collect()
     }
 
+    /// Reads a message, which starts with its type code from Seata's `MessageType`. `may_be_merged`
+    /// is false inside a merged message, which cannot contain another.
     fn read_message(&mut self, may_be_merged: bool) -> ReadResult<Message> {
         let offset = self.position;
         let kind = self.read_u16()?;

@@ -155,6 +155,9 @@ pub enum FrameError {
 ///
 /// Returns an error if the bytes are not a valid frame.
 pub fn decode(input: &[u8], limit: usize) -> Result<Decoded<'_>, FrameError> {
+    // Check each field as soon as its bytes have arrived, so that another protocol is rejected
+    // early. The head has the magic (2 bytes), version (1), frame length (4), head length (2), kind
+    // (1), codec (1), compressor (1) and ID (4).
     for (offset, magic) in MAGIC.into_iter().enumerate() {
         match input.get(offset) {
             Some(value) if *value != magic => {

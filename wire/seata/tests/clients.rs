@@ -81,6 +81,7 @@ const SCENARIO_MESSAGES: [&str; 12] = [
 /// Checks the content of some messages. Both files record the same scenario: an attempted TCC
 /// branch and its outcome.
 fn assert_scenario_content(messages: &[Message]) {
+    // The client registers in both roles, and begins a transaction.
     let [identify, resources, begin, ..] = messages else {
         panic!("{messages:?}");
     };
@@ -100,6 +101,7 @@ fn assert_scenario_content(messages: &[Message]) {
     let timeout_ms = 60_000;
     assert_eq!(*begin, Message::GlobalBegin { timeout_ms, name });
 
+    // It registers a branch in a merged message, and later confirms that branch's commit.
     let Message::Merge {
         messages: inner,
         ids,

@@ -317,6 +317,7 @@ fn invalid_bodies_produce_descriptive_errors() {
         decode_error(protobuf, b"\0\0\0\x02ab"),
         "body in protobuf: unknown or misplaced message \"ab\""
     );
+
     // A merged message in a merged message.
     for codec in CODECS {
         let encoding = BodyEncoding {

@@ -63,6 +63,8 @@ impl<'a> Request<'a> {
         })
     }
 
+    /// Reads the `SofaRequest` object, and leaves `decoder` at the arguments. The header takes
+    /// precedence for the service, and the body for the method and the deadline.
     fn read_hessian(
         frame: &Frame<'a>,
         head: DispatchHeaders<'a>,
@@ -76,6 +78,7 @@ impl<'a> Request<'a> {
             ..RequestFields::default()
         };
 
+        // Fast path for Java's field order, which starts with the target application.
         if has_java_field_order {
             decoder.skip()?;
             body.method = decoder.str()?;
@@ -169,6 +172,7 @@ struct DispatchHeaders<'a> {
 }
 
 impl<'a> DispatchHeaders<'a> {
+    /// Extracts the entries of the Bolt header that select the method, and the deadline.
     fn read(block: &'a [u8]) -> Result<Self> {
         let mut service = None;
         let mut target_service = None;

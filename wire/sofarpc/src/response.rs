@@ -66,13 +66,25 @@ pub fn read_response<'a, T, X>(
         };
     }
 
-    let mut decoder = Decoder::with(frame.content, None, limits);
+    read_hessian_response(frame.content, limits, is_exception, value, exception)
+}
+
+/// Decodes a `SofaResponse` object. `is_exception` shows whether its result is a thrown exception.
+fn read_hessian_response<'a, T, X>(
+    content: &'a [u8],
+    limits: Limits,
+    is_exception: bool,
+    value: impl FnOnce(&mut Decoder<'a>) -> diwan_wire_hessian::Result<T>,
+    exception: impl FnOnce(&mut Decoder<'a>) -> diwan_wire_hessian::Result<X>,
+) -> Result<CallResult<T, X>> {
+    let mut decoder = Decoder::with(content, None, limits);
     let (object, _) = decoder
         .object_of(response_class())?
         .ok_or(Error::Missing("SofaResponse"))?;
     let mut is_error = false;
     let mut error_message = None;
     let mut result = None;
+    // Each closure can be called only once.
     let mut value = Some(value);
     let mut exception = Some(exception);
 

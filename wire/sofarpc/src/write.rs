@@ -62,6 +62,7 @@ pub fn write_request<'s>(
         return writer.finish();
     }
 
+    // The fields of `SofaRequest`, in Java's order. The arguments follow the object.
     let mut encoder = Encoder::new(Dialect::Draft, writer.content());
     encoder.object_of(request_class());
     match head.target_app {
@@ -71,6 +72,20 @@ pub fn write_request<'s>(
     encoder.str(head.method);
     encoder.str(head.service);
 
+    write_request_properties(&mut encoder, head);
+
+    encoder.list_begin(Some("[string"), signatures.len());
+    for signature in signatures {
+        encoder.str(signature);
+    }
+    encoder.list_end();
+
+    arguments(&mut encoder);
+    writer.finish()
+}
+
+/// Writes the map `requestProps`, from which a Java server reads the caller and the context.
+fn write_request_properties(encoder: &mut Encoder<'_>, head: &RequestHead<'_>) {
     encoder.map_begin(None);
     if let Some((app, name)) = head.entries.iter().find(|(key, _)| key == names::APP) {
         encoder.str(app);
@@ -86,18 +101,9 @@ pub fn write_request<'s>(
         encoder.int(remaining_ms);
     }
     for prefix in [names::TRACE_CONTEXT, names::REQUEST_BAGGAGE] {
-        write_nested_properties(&mut encoder, prefix, head.entries);
+        write_nested_properties(encoder, prefix, head.entries);
     }
     encoder.map_end();
-
-    encoder.list_begin(Some("[string"), signatures.len());
-    for signature in signatures {
-        encoder.str(signature);
-    }
-    encoder.list_end();
-
-    arguments(&mut encoder);
-    writer.finish()
 }
 
 /// Writes the header entries named `PREFIX.KEY` as a nested map `PREFIX` in the request properties.

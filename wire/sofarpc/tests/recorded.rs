@@ -48,6 +48,7 @@ fn decode_complete_frame(name: &str, bytes: &[u8]) -> Frame<'static> {
 
 #[test]
 fn every_recorded_frame_decodes() {
+    // Counts values, exceptions, errors, failures and requests, to show that each kind is covered.
     let mut counts_by_kind = [0; 5];
     for directory in ["java-java", "java-node", "node-java", "node-node"] {
         for (name, bytes) in recorded_frames(directory) {
@@ -110,6 +111,7 @@ fn truncated_content_is_always_an_error() {
         .filter(|(_, bytes)| bytes.len() < 2000)
     {
         let frame = decode_complete_frame(&name, &bytes);
+        // Only Hessian (1) content is decoded here.
         if frame.head.codec != 1 || frame.head.command == Command::Heartbeat {
             continue;
         }
@@ -158,6 +160,7 @@ fn request_round_trips_in_hessian_and_protobuf() {
         entries: &entries,
     };
 
+    // Codec 1 is Hessian, and 11 is Protobuf.
     for codec in [1, 11] {
         let mut out = Vec::new();
         let content = (codec == 11).then_some(&b"message"[..]);
@@ -230,6 +233,7 @@ fn trace_context_in_the_body_is_used_if_the_header_has_none() {
     diwan_wire_bolt::write_entry(&mut header, "rpc_trace_context.sofaTraceId", "c1");
     let body = [("rpc_trace_context.sofaTraceId".to_owned(), "c0".to_owned())];
 
+    // `request.trace` has the body's entries only if the header has no trace context.
     for (header, expected) in [(&[][..], &body[..]), (&header, &[])] {
         let frame = Frame {
             head: diwan_wire_bolt::Head::request(9, 1, 3000),

@@ -200,6 +200,8 @@ impl Conversion<'_> {
         let mut owners = BTreeMap::new();
         for mut group in groups {
             let id = group.id;
+            // The first group with a name owns it. A later one is merged into it, or renamed if it
+            // has its own addresses.
             let owner = *owners.entry(group.app.clone()).or_insert(group.id);
             if owner != id && group.addresses.is_empty() {
                 self.add_note(format!("Group {id} is left out. Its jobs join group {owner}, which has the same executors."));
@@ -260,6 +262,8 @@ impl Conversion<'_> {
         Ok(schedule)
     }
 
+    /// Converts one row of `xxl_job_info`. `names` holds the job names in use, because Diwan's must
+    /// be unique.
     fn convert_job(
         &mut self,
         id: i32,
@@ -317,6 +321,7 @@ impl Conversion<'_> {
                 .script
                 .as_ref()
                 .and(row.timestamp_ms("glue_updatetime", &self.zone)),
+            // The next trigger time gives a fixed-rate schedule its phase.
             phase: spec.schedule.every_ms.map(|_| next_ms).filter(|ms| *ms > 0),
             spec,
         });
@@ -428,6 +433,7 @@ mod tests {
             ("bank", 30_000)
         );
 
+        // The second job has the same description as the first, so its name includes its ID.
         assert_eq!(
             (&*poll.spec.app, &*poll.spec.description, poll.paused),
             ("bank-1", "Interest", true)

@@ -211,6 +211,7 @@ mod tests {
 
     #[test]
     fn an_error_names_the_line_and_the_cause() {
+        // Builds a dump whose second row, on line 3, is `rest`.
         let insert = |rest: &[u8]| {
             [
                 b"\nINSERT INTO xxl_job_info (id, job_desc) VALUES (1, 'a'),\n",

@@ -153,6 +153,7 @@ pub fn read_request(bytes: &[u8]) -> Option<Request> {
     let method = text("methodName");
     let argument = request.get("parameters")?.items().next()?;
 
+    // The argument is a list of results, or else a registration.
     let argument = if method == "callback" {
         let results = argument.items().map(|callback| {
             let mut json = scalar_fields_to_json(Some(callback), &["logId"], 0);

@@ -126,6 +126,8 @@ impl<R: BufRead> ChunkReader<R> {
         let mut syntax_bytes = 0;
         while let Some(byte) = self.read_byte()? {
             let line = self.line;
+            // Comments become white space. A chunk ends at a semicolon, or between the rows of an
+            // INSERT.
             let byte = match (byte, self.peek()?) {
                 (b'#', _) | (b'-', Some(b'-')) => self.skip_line_comment().map(|()| b'\n')?,
                 (b'/', Some(b'*')) => self.skip_block_comment().map(|()| b' ')?,
@@ -147,6 +149,7 @@ impl<R: BufRead> ChunkReader<R> {
                 }
             }
 
+            // Of an unwanted statement, only the start is kept.
             let is_repeated_blank = matches!(byte, b' ' | b'\t') && chunk.bytes.ends_with(&[byte]);
             let bytes_max = match self.is_wanted {
                 Some(false) => HEAD_BYTES,
@@ -164,17 +167,21 @@ impl<R: BufRead> ChunkReader<R> {
                 _ => {}
             }
 
+            // Once the start is complete, decide whether the statement is wanted.
+            let is_too_long =
+                syntax_bytes > SYNTAX_BYTES_MAX || chunk.bytes.len() > CHUNK_BYTES_MAX;
             if chunk.bytes.len() >= HEAD_BYTES
                 && *self
                     .is_wanted
                     .get_or_insert_with(|| is_wanted(&chunk.bytes))
-                && (syntax_bytes > SYNTAX_BYTES_MAX || chunk.bytes.len() > CHUNK_BYTES_MAX)
+                && is_too_long
             {
                 let reason = "this statement or row is too long for a table of XXL-JOB";
                 return Err(ImportError::Dump(chunk.line, reason.to_owned()));
             }
         }
 
+        // The file has ended, which must not happen inside a wanted statement.
         if chunk.is_row || !chunk.bytes.is_empty() && is_wanted(&chunk.bytes) {
             return Err(truncated_error(self.line, "a statement"));
         }

@@ -95,6 +95,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         write(&mut seed);
         seed
     };
+    // The children of the node have changed (4), in a connected session (3).
     let event = WatcherEvent {
         kind: 4,
         state: 3,

@@ -28,6 +28,7 @@ fn recorded_zookeeper_session_is_decoded() {
     assert_eq!((session.timeout_ms, session.password.0.len()), (4000, 16));
     assert_eq!(session.session_id, 0x0100_0008_0687_0000);
 
+    // A reply header has the request's ID, the transaction ID and the error code.
     assert_eq!(
         decode_reply_header(&decode_hex("000000010000000000000002ffffff9b")),
         (1, 2, ErrorCode::NO_NODE)
@@ -40,6 +41,7 @@ fn recorded_zookeeper_session_is_decoded() {
         Response::Created("/a/b".to_owned())
     );
 
+    // Event kind 4 means that the node's children have changed.
     let event = decode_hex("ffffffff0000000000000004000000000000000400000003000000022f61");
     let ServerPacket::Event(event) = ServerPacket::decode(&event).unwrap() else {
         panic!("no event");
@@ -187,6 +189,8 @@ proptest! {
             Request::Children(PathRequest { path: path.clone(), watch }),
             Request::Exists(PathRequest { path, watch }),
         ];
+
+        // A stream of requests splits into its packets, and an incomplete packet is not returned.
         let mut stream = Vec::new();
         for request in &requests {
             write_packet(&mut stream, |out| request.write(xid, out));
@@ -198,6 +202,7 @@ proptest! {
             prop_assert_eq!(next_packet(&rest[..taken - 1], 1 << 20), Ok(None));
             rest = &rest[taken..];
         }
+
         let request = ConnectRequest {
             last_zxid_seen,
             session_id,

@@ -451,6 +451,8 @@ impl ConsumerState {
         None
     }
 
+    /// Sends the call to one endpoint and decodes the response. Also records the sizes, the timings
+    /// and the response baggage.
     async fn attempt<T, E>(
         &self,
         endpoint: &Endpoint,

@@ -142,6 +142,8 @@ fn not_connected(addr: SocketAddr, reason: &str) -> Failure {
 }
 
 /// Keeps one connection open until the link is dropped.
+///
+/// Always returns `None`. The `Option` lets `?` end the task when the job queue is closed.
 async fn maintain_connection<J: Job>(
     addr: SocketAddr,
     options: &ClientOptions,
@@ -150,6 +152,7 @@ async fn maintain_connection<J: Job>(
     serve: ServeFn<J>,
 ) -> Option<()> {
     let set_state = |new| *state.lock() = new;
+    // A lazy link connects only when the first job arrives.
     if options.lazy {
         jobs.put_back(jobs.next().await?);
     }
@@ -178,6 +181,7 @@ async fn maintain_connection<J: Job>(
 
         tracing::debug!(%addr, reason, "no connection to a provider");
         set_state(PeerState::Down);
+        // Jobs that arrive before the next attempt fail immediately.
         let fail_jobs = async {
             while let Some(job) = jobs.next().await {
                 job.fail(not_connected(addr, &reason));
@@ -187,6 +191,7 @@ async fn maintain_connection<J: Job>(
         // The jitter keeps the consumers of a failed provider from reconnecting in step.
         let jitter = 0.5 + (diwan_core_random::random() % 500) as f64 / 1000.0;
         let delay = backoff.next_delay().mul_f64(jitter);
+        // `fail_jobs` finishes before the delay only if the queue is closed.
         timeout(delay, fail_jobs).await.err()?;
     }
 }

@@ -82,6 +82,7 @@ impl Provider {
             .filter_map(|pair| pair.split_once('='))
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
+        // The binding is stored as an attribute, and the scheme takes precedence over the query.
         if provider.binding() != binding {
             provider
                 .attributes
@@ -101,6 +102,7 @@ impl Provider {
         let warmup = (number("startTime")?, number("warmupTime")?);
 
         provider.weight = weight;
+        // Warm-up applies only if all three of its parameters are present.
         if let ((Some(start_ms), Some(warmup_ms)), Some(warmup_weight)) = (warmup, warmup_weight) {
             let until = Duration::from_millis(start_ms.saturating_add(warmup_ms));
             provider.warmup_until = SystemTime::UNIX_EPOCH.checked_add(until);

@@ -256,6 +256,7 @@ pub(super) fn decode_bolt_response<T, E>(
         CallResult::Value(value) => Ok(MethodReply::Value(value)),
         CallResult::Exception(reply) => Ok(reply),
         CallResult::Error(message) => {
+            // With the JSON codec, the message is normally a quoted JSON string.
             let message = if is_json {
                 serde_json::from_str(&message).unwrap_or(message)
             } else {

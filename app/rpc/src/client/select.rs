@@ -135,35 +135,16 @@ impl ProviderSelector {
             return Err(no_provider("the routing rules exclude every provider"));
         }
 
-        // Order of preference: (0) available and not recently busy; (1) available; (2) believed to
-        // be down, where an attempt yields a precise error; (3) already tried, which allows retries
-        // with a single provider.
-        let untried =
-            |endpoint: &Endpoint| !tried.iter().any(|other| std::ptr::eq(&**other, endpoint));
-        let rank = |endpoint: &Endpoint| match (untried(endpoint), endpoint.is_available()) {
-            (true, true) if !endpoint.was_recently_busy() => 0,
-            (true, true) => 1,
-            (true, false) => 2,
-            (false, true) => 3,
-            (false, false) => 4,
-        };
-
-        // Rank each endpoint only once, because its connection state can change concurrently.
-        let ranked: Vec<(u8, Arc<Endpoint>)> = routed
-            .into_iter()
-            .map(|endpoint| (rank(&endpoint), endpoint))
-            .collect();
-        let best = ranked.iter().map(|(rank, _)| *rank).min().unwrap_or(4);
-        if best == 4 {
+        let candidates = most_preferred(routed, tried);
+        if candidates.is_empty() {
             return Err(no_provider("no provider is left to try"));
         }
-        let candidates = ranked.into_iter().filter(|(rank, _)| *rank == best);
-        let candidates: Vec<_> = candidates.map(|(_, endpoint)| endpoint).collect();
 
         if !options.sticky {
             return Ok(self.choose(options, info, key, &candidates));
         }
 
+        // A sticky consumer keeps its provider for as long as that remains a candidate.
         let mut sticky = self.sticky.lock();
         if let Some(existing) = sticky.upgrade()
             && candidates
@@ -276,4 +257,37 @@ impl ProviderSelector {
         };
         Ok(endpoints)
     }
+}
+
+/// How suitable an endpoint is for the next attempt, best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Preference {
+    Available,
+    RecentlyBusy,
+    /// Believed to be down. An attempt yields a precise error.
+    Down,
+    /// Allows retries with a single provider.
+    AlreadyTried,
+}
+
+/// Returns the endpoints that share the best [`Preference`]. An endpoint that has been tried and is
+/// down is never returned.
+fn most_preferred(endpoints: Vec<Arc<Endpoint>>, tried: &[Arc<Endpoint>]) -> Vec<Arc<Endpoint>> {
+    let untried = |endpoint: &Endpoint| !tried.iter().any(|other| std::ptr::eq(&**other, endpoint));
+    let rank = |endpoint: &Endpoint| match (untried(endpoint), endpoint.is_available()) {
+        (true, true) if !endpoint.was_recently_busy() => Some(Preference::Available),
+        (true, true) => Some(Preference::RecentlyBusy),
+        (true, false) => Some(Preference::Down),
+        (false, true) => Some(Preference::AlreadyTried),
+        (false, false) => None,
+    };
+
+    // Rank each endpoint only once, because its connection state can change concurrently.
+    let ranked: Vec<(Preference, Arc<Endpoint>)> = endpoints
+        .into_iter()
+        .filter_map(|endpoint| Some((rank(&endpoint)?, endpoint)))
+        .collect();
+    let best = ranked.iter().map(|(rank, _)| *rank).min();
+    let candidates = ranked.into_iter().filter(|(rank, _)| Some(*rank) == best);
+    candidates.map(|(_, endpoint)| endpoint).collect()
 }

@@ -86,13 +86,13 @@ impl Consumer {
         options: &CallOptions,
     ) -> Result<Streaming<T>, RpcError> {
         let inner = &self.inner;
-        let failed = |failure: Failure| failure.into_error(&inner.service, method.name);
+        let to_error = |failure: Failure| failure.into_error(&inner.service, method.name);
         let mut call = inner
             .prepare_typed_call(method, None, &|_| None, options, false)
-            .map_err(failed)?;
+            .map_err(to_error)?;
         call.can_handle = |endpoint| triple_channel(endpoint).is_some();
 
-        let mut admitted = inner.admit(&call).await.map_err(failed)?;
+        let mut admitted = inner.admit(&call).await.map_err(to_error)?;
         let timeout = options
             .timeout
             .into_iter()
@@ -102,6 +102,7 @@ impl Consumer {
             entries, timings, ..
         } = &mut admitted;
 
+        // Try providers until one accepts the stream or the retry policy gives up.
         let opened = async {
             let mut attempts = inner.start_attempts().await?;
             loop {
@@ -140,11 +141,12 @@ impl Consumer {
                     false,
                     Some(failure.kind),
                 );
-                return Err(failed(failure));
+                return Err(to_error(failure));
             }
         };
 
-        let open = OpenCall {
+        // From here on, the response stream owns the call and reports its completion.
+        let open_call = OpenCall {
             consumer: inner.clone(),
             method: method.name,
             admitted: Some(admitted),
@@ -153,8 +155,9 @@ impl Consumer {
             decoders: Decoders::typed(&method.codecs, inner.options.hessian),
             error: None,
         };
-        Ok(Streaming::new(unfold(Some(open), |open| async move {
-            open?.next().await
-        })))
+        Ok(Streaming::new(unfold(
+            Some(open_call),
+            |open_call| async move { open_call?.next().await },
+        )))
     }
 }

@@ -67,9 +67,11 @@ impl ToleranceRule {
     /// Computes each endpoint's new weight share from its (calls, errors) counts and its previous
     /// share.
     fn next_weight_shares(&self, counts: &[(u32, u32)], previous: &[u32]) -> Vec<u32> {
+        // An endpoint with a reduced share receives fewer calls, so its minimum is lower too.
         let has_enough_calls = |calls: u32, permille: u32| {
-            let wanted = f64::from(self.calls_min) * f64::from(permille) / f64::from(PERMILLE_FULL);
-            calls > 0 && f64::from(calls) >= wanted
+            let calls_min =
+                f64::from(self.calls_min) * f64::from(permille) / f64::from(PERMILLE_FULL);
+            calls > 0 && f64::from(calls) >= calls_min
         };
 
         let measured = || {
@@ -84,21 +86,23 @@ impl ToleranceRule {
             return previous.to_vec();
         }
 
-        let average = errors as f64 / calls as f64;
-        let mut degraded = previous
+        let average_rate = errors as f64 / calls as f64;
+        let mut degraded_count = previous
             .iter()
             .filter(|permille| **permille < PERMILLE_FULL)
             .count();
 
+        // An endpoint whose error rate is far above the average loses weight, but at most
+        // `degraded_max` endpoints do. It regains weight once its rate is normal again.
         let next_share = |(&(calls, errors), &permille): (&(u32, u32), &u32)| {
             if !has_enough_calls(calls, permille) {
                 return permille;
             }
             let rate = f64::from(errors) / f64::from(calls);
-            let abnormal = average > 0.0 && rate / average >= self.rate_multiple;
+            let abnormal = average_rate > 0.0 && rate / average_rate >= self.rate_multiple;
             let is_degraded = permille < PERMILLE_FULL;
-            if abnormal && (is_degraded || degraded < self.degraded_max) {
-                degraded += usize::from(!is_degraded);
+            if abnormal && (is_degraded || degraded_count < self.degraded_max) {
+                degraded_count += usize::from(!is_degraded);
                 return ((f64::from(permille) * self.degrade_rate) as u32).max(1);
             }
             if !abnormal && is_degraded {

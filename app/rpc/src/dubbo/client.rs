@@ -55,6 +55,8 @@ impl Channel for DubboChannel {
         self.0.state()
     }
 
+    /// Encodes the request and queues it on the connection. Returns the size of the frame and the
+    /// future of the response.
     fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
         let service = request.service;
         let call = request.call;
@@ -74,6 +76,7 @@ impl Channel for DubboChannel {
             .as_millis()
             .clamp(1, i32::MAX as u128)
             .to_string();
+        // The trace context is sent in both SOFATracer's format and the W3C's.
         let trace = request
             .entries
             .trace()
@@ -89,19 +92,24 @@ impl Channel for DubboChannel {
             (APPLICATION, request.entries.application()),
         ];
         let token = request.provider.token().map(|token| (TOKEN, token));
+
         // Baggage must not be able to redirect the call.
-        let attachments =
-            (request.entries.attachments())
-                .filter(|(key, _)| {
-                    binding_attachments
-                        .iter()
-                        .all(|(binding_attachments, _)| binding_attachments != key)
-                })
-                .chain(binding_attachments.iter().filter_map(|(key, value)| {
-                    Some((*key, value.filter(|text| !text.is_empty())?))
-                }))
-                .chain(token)
-                .chain(trace.map(|(key, value)| (*key, value.as_str())));
+        let is_reserved = |key: &str| {
+            binding_attachments
+                .iter()
+                .any(|(reserved, _)| *reserved == key)
+        };
+        let baggage = request
+            .entries
+            .attachments()
+            .filter(|(key, _)| !is_reserved(key));
+        let non_empty = binding_attachments
+            .iter()
+            .filter_map(|(key, value)| Some((*key, value.filter(|text| !text.is_empty())?)));
+        let attachments = baggage
+            .chain(non_empty)
+            .chain(token)
+            .chain(trace.map(|(key, value)| (*key, value.as_str())));
 
         let types = jvm_descriptor(call.signatures.iter().map(|signature| &**signature));
         let uses_fastjson2 = request.uses_fastjson2();
@@ -112,6 +120,8 @@ impl Channel for DubboChannel {
             encode(encoder);
         };
 
+        // The frame is always written in Hessian, and then converted if necessary. The connection
+        // replaces the request ID of 0.
         let mut frame = Vec::new();
         write_invocation(
             &mut frame,
@@ -324,6 +334,7 @@ fn decode_response(frame: &Frame<'_>, status: u8) -> Result<Response, Failure> {
 
 /// Classifies an error response. A Java provider appends a stack trace to its message.
 fn classify_error_response(status: u8, message: &str) -> Failure {
+    // A Diwan provider's message identifies the kind of error by itself.
     let diwan_failure = Failure::from_server_message(message.to_owned());
     if diwan_failure.kind != ErrorKind::Server {
         return diwan_failure;

@@ -54,6 +54,7 @@ fn receive_frames(
             Decoded::Incomplete { bytes } => received.wanted = bytes,
             Decoded::TooLarge(oversized) => {
                 Stats::add(&connection.stats().frames_too_large, 1);
+                // Discard the oversized frame, including the part that has not arrived yet.
                 let buffered = oversized.bytes.min(rest.len() as u64);
                 received.consumed += buffered as usize;
                 received.skip = oversized.bytes - buffered;

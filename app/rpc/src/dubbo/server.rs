@@ -74,6 +74,7 @@ struct ServerSession {
 }
 
 impl ServerSession {
+    /// Decodes a request and passes it to the dispatcher, or responds with an error.
     fn handle_request(&mut self, frame: Frame<'_>, mut reply: DubboReply) {
         let now = self.connection.now();
         if self.accepts_until.is_some_and(|until| now >= until) {
@@ -93,11 +94,13 @@ impl ServerSession {
             }
         };
 
+        // Copy the attachments into a reused buffer, in the format of a Bolt header, from which the
+        // context is built.
         let header = &mut self.header;
         let mut group = Cow::Borrowed("");
         let mut timeout_ms = None::<u64>;
         header.clear();
-        let read =
+        let parsed =
             diwan_wire_dubbo::Invocation::read(&body, self.dispatcher.limits, |key, value| {
                 write_entry(header, &key, &value);
                 match &*key {
@@ -112,7 +115,7 @@ impl ServerSession {
                 }
             });
 
-        let request = match read {
+        let request = match parsed {
             Ok(request) => request,
             Err(error) => {
                 reply.reject(Rejection::BadRequest, &error.to_string());
@@ -126,6 +129,7 @@ impl ServerSession {
             .filter(|_| reply.is_open)
             .map(Duration::from_millis);
         let context = Context::from_attachments(header, now, timeout);
+        // Do not keep the memory of one unusually large request.
         header.shrink_to(4096);
 
         let call = Invocation {

@@ -116,6 +116,7 @@ impl Announcement {
             put("appName", &app);
         }
 
+        // The legacy names.
         put("p", &1);
         put("v", &"4.0");
         put("_SERIALIZETYPE", &self.serialization);

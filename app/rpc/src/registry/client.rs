@@ -180,6 +180,7 @@ impl RegistryClient {
             addr: shared.registry.clone(),
             error,
         })?;
+        // One driver task owns the connection. The client communicates with it through `inputs`.
         if let Servers::ZooKeeper(ensemble) = options.servers.clone() {
             let driver = zookeeper::Driver::new(ensemble, &options, inputs, lists, stats);
             workers.spawn(0, move || driver.run(input_receiver));

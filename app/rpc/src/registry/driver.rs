@@ -158,6 +158,7 @@ impl Driver {
         })
     }
 
+    /// Applies one input from the client's handles, the connection or a background task.
     fn handle_input(&mut self, input: Input) {
         let now = self.now();
 
@@ -177,10 +178,10 @@ impl Driver {
                 self.state.unregister(&id, now);
             }
             Input::Servers(servers) => self.on_servers(servers, now),
-            Input::Connection(number, event) if number == self.connection => {
+            Input::Connection(sequence, event) if sequence == self.connection => {
                 self.on_connection_event(event, now);
             }
-            Input::Pushed(number, push) if number == self.connection => {
+            Input::Pushed(sequence, push) if sequence == self.connection => {
                 if let Err(error) = self.state.on_push(push, now) {
                     self.display.emit_event(&RegistryEvent::PushRefused {
                         reason: error.to_string(),
@@ -195,9 +196,9 @@ impl Driver {
                 .display
                 .emit_event(&RegistryEvent::PushRefused { reason }),
             Input::Answered(ticket, response) => self.state.on_response(&ticket, response, now),
-            Input::Read(service, number, providers, unreadable) => {
+            Input::Read(service, sequence, providers, unreadable) => {
                 self.display
-                    .on_list_resolved(&service, number, providers, unreadable);
+                    .on_list_resolved(&service, sequence, providers, unreadable);
             }
             Input::SnapshotWritten(result) => self.display.on_snapshot_written(result),
             Input::Abandoned => self.abandoned = true,

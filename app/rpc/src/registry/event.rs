@@ -182,6 +182,7 @@ stats! {
 }
 
 impl RegistryEvent {
+    /// Logs the event at the level that fits its severity.
     pub(super) fn log(&self) {
         match self {
             Self::Connected { addr } => tracing::info!(%addr, "connected to the registry"),

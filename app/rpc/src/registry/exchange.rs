@@ -61,6 +61,7 @@ pub(super) struct PushHandler {
 }
 
 impl Handler for PushHandler {
+    /// Responds to a push from the registry, and forwards it to the driver.
     fn request(&self, incoming: Incoming<'_>) {
         let Incoming {
             frame,

@@ -67,6 +67,62 @@ struct RestChannel {
     pool: Arc<Pool>,
 }
 
+/// Encodes the argument that a route sends as the request body. The value of a text parameter is
+/// sent without JSON quotes.
+fn encode_body(argument: &Json, is_text: bool) -> String {
+    match argument {
+        Json::Null => String::new(),
+        Json::String(text) if is_text => text.clone(),
+        json => to_plain_json(json),
+    }
+}
+
+/// Adds the baggage, the trace context, the service headers and the caller's own headers.
+fn insert_call_headers(fields: &mut http::HeaderMap, request: &Request<'_>) {
+    let call = request.call;
+    let service = request.service;
+
+    // Baggage must not be able to redirect the call.
+    let is_unreserved = |key: &str| !key.to_ascii_lowercase().contains("-service-");
+    headers::insert_headers(
+        fields,
+        request
+            .entries
+            .attachments()
+            .filter(|(key, _)| is_unreserved(key)),
+    );
+    headers::insert_headers(
+        fields,
+        request
+            .entries
+            .trace()
+            .map(|trace| trace.to_any_http())
+            .unwrap_or_default(),
+    );
+
+    let timeout_ms = request.timeout.as_millis().max(1).to_string();
+    let service_headers = [
+        (VERSION, service.version.unwrap_or_default()),
+        (GROUP, service.group),
+        (TIMEOUT, &timeout_ms),
+        (
+            headers::APPLICATION,
+            request.entries.application().unwrap_or_default(),
+        ),
+    ];
+    headers::insert_headers(
+        fields,
+        service_headers
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty()),
+    );
+    let caller_headers = call.http.iter().flat_map(|http| http.headers);
+    headers::insert_headers(
+        fields,
+        caller_headers.map(|(name, value)| (name.as_str(), value)),
+    );
+}
+
 /// Returns the arguments of a call as JSON.
 fn json_arguments(call: &Call<'_>) -> Result<Vec<Json>, String> {
     if let Some(http) = call.http {
@@ -95,6 +151,8 @@ struct ResponseStyle {
 }
 
 impl RestChannel {
+    /// Builds the HTTP request of a call, and decides how its response is to be read. A method
+    /// without a route is called as `POST /INTERFACE/METHOD`, with its arguments in a JSON array.
     fn build_request(
         &self,
         request: &Request<'_>,
@@ -120,17 +178,12 @@ impl RestChannel {
                 to_plain_json(&arguments.into()),
             ),
             Some(route) => {
-                let body = route.body.map(|index| match &arguments[index] {
-                    Json::Null => String::new(),
-                    Json::String(text)
-                        if shape
-                            .parameters
-                            .get(index)
-                            .is_some_and(|(_, is_text)| *is_text) =>
-                    {
-                        text.clone()
-                    }
-                    json => to_plain_json(json),
+                let body = route.body.map(|index| {
+                    let is_text = shape
+                        .parameters
+                        .get(index)
+                        .is_some_and(|(_, is_text)| *is_text);
+                    encode_body(&arguments[index], is_text)
                 });
                 (
                     route.verb,
@@ -152,58 +205,19 @@ impl RestChannel {
         } else {
             JSON
         };
-        let mut built = builder
+        let mut http_request = builder
             .header(ACCEPT, accepted)
             .body(Full::from(body))
             .map_err(|error| error.to_string())?;
 
-        let fields = built.headers_mut();
-        // Baggage must not be able to redirect the call.
-        let is_unreserved = |key: &str| !key.to_ascii_lowercase().contains("-service-");
-        headers::insert_headers(
-            fields,
-            request
-                .entries
-                .attachments()
-                .filter(|(key, _)| is_unreserved(key)),
-        );
-        headers::insert_headers(
-            fields,
-            request
-                .entries
-                .trace()
-                .map(|trace| trace.to_any_http())
-                .unwrap_or_default(),
-        );
-
-        let timeout_ms = request.timeout.as_millis().max(1).to_string();
-        let service_headers = [
-            (VERSION, service.version.unwrap_or_default()),
-            (GROUP, service.group),
-            (TIMEOUT, &timeout_ms),
-            (
-                headers::APPLICATION,
-                request.entries.application().unwrap_or_default(),
-            ),
-        ];
-        headers::insert_headers(
-            fields,
-            service_headers
-                .into_iter()
-                .filter(|(_, value)| !value.is_empty()),
-        );
-        let caller_headers = call.http.iter().flat_map(|http| http.headers);
-        headers::insert_headers(
-            fields,
-            caller_headers.map(|(name, value)| (name.as_str(), value)),
-        );
+        insert_call_headers(http_request.headers_mut(), request);
 
         let style = ResponseStyle {
             returns_status: call.http.is_some(),
             has_route: route.is_some(),
             returns_text: route.is_some() && shape.returns_text,
         };
-        Ok((built, style))
+        Ok((http_request, style))
     }
 }
 

@@ -127,6 +127,7 @@ impl<'a> Route<'a> {
             .ok_or_else(|| format!("{text:?} is not a route such as \"GET /a/{{0}}\""))?;
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
 
+        // A placeholder names a parameter, or gives its position.
         let index_of = |name: &str| {
             let named = names.iter().position(|(declared, _)| *declared == name);
             let index = named.or_else(|| name.parse().ok());
@@ -147,6 +148,7 @@ impl<'a> Route<'a> {
             return Err(format!("the route {text:?} has a parameter in a query key"));
         }
 
+        // The one argument that the URL does not use becomes the body.
         let templates = segments.iter().chain(query.iter().map(|(_, value)| value));
         let used: Vec<usize> = templates.flat_map(Template::parameters).collect();
         let mut unused: Vec<usize> = (0..count).filter(|index| !used.contains(index)).collect();

@@ -97,6 +97,7 @@ impl ProtocolWorker for RestWorker {
     }
 }
 
+/// Serves HTTP/1 on one connection until it closes, and returns the reason.
 async fn serve_connection(socket: Socket, router: Rc<Router>) -> CloseReason {
     let connection = socket.connection().clone();
     connection.set_not_releasable();
@@ -115,8 +116,9 @@ async fn serve_connection(socket: Socket, router: Rc<Router>) -> CloseReason {
     let mut http = pin!(builder.serve_connection(TokioIo::new(socket), service));
 
     // hyper does not limit the time for which a client can leave a response unread.
-    let mut stalled = None;
+    let mut write_timer = None;
     poll_fn(|cx| {
+        // When the server drains or closes the connection, let the current request finish.
         let instruction = connection.poll_instruction(cx);
         if instruction.is_some() {
             http.as_mut().graceful_shutdown();
@@ -131,10 +133,10 @@ async fn serve_connection(socket: Socket, router: Rc<Router>) -> CloseReason {
             Poll::Pending if instruction == Some(Instruction::Close) && connection.is_flushed() => {
                 return Poll::Ready(CloseReason::Drained);
             }
-            Poll::Pending if connection.is_flushed() => stalled = None,
+            Poll::Pending if connection.is_flushed() => write_timer = None,
             Poll::Pending => {
                 let limit = connection.limits().write_timeout;
-                let timer = stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
+                let timer = write_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
                 if timer.as_mut().poll(cx).is_ready() {
                     Stats::add(&connection.stats().reader_slow, 1);
                     return Poll::Ready(CloseReason::SlowReader(limit));
@@ -249,11 +251,14 @@ impl Router {
         }
     }
 
+    /// Finds the method that a request calls, and extracts its arguments. Declared routes take
+    /// precedence over the default form `POST /INTERFACE/METHOD`.
     fn match_request<'a>(
         &'a self,
         head: &'a Parts,
         body: &[u8],
     ) -> Result<MatchedRequest<'a>, RequestRejection> {
+        // The version and the group can be given in Triple's headers or in REST's own.
         let header = |triple, rest| {
             header_text(&head.headers, triple)
                 .or_else(|| header_text(&head.headers, rest))
@@ -277,13 +282,15 @@ impl Router {
             else {
                 continue;
             };
+            // Several versions of a service can share a route, so the headers must select this one.
+            let is_selected = || {
+                self.dispatcher
+                    .find_by_key(key)
+                    .is_some_and(|selected| std::ptr::eq(selected, entry))
+            };
             if route.verb != head.method.as_str() {
                 has_other_verb = true;
-            } else if self
-                .dispatcher
-                .find_by_key(key)
-                .is_some_and(|found| std::ptr::eq(found, entry))
-            {
+            } else if is_selected() {
                 let method = &entry.methods[*method];
                 return Ok(MatchedRequest {
                     arguments: routed_arguments(method, route, parameters, body)?,
@@ -293,6 +300,7 @@ impl Router {
             }
         }
 
+        // No route matches, so try the default form.
         let (interface, name) = path
             .trim_start_matches('/')
             .split_once('/')
@@ -300,7 +308,11 @@ impl Router {
         let key = key_of(interface);
         let entry = self.dispatcher.find_by_key(key);
 
-        if entry.map_or(has_other_verb, |_| head.method != Method::POST) {
+        let is_wrong_verb = match entry {
+            Some(_) => head.method != Method::POST,
+            None => has_other_verb,
+        };
+        if is_wrong_verb {
             return Err((
                 Rejection::NotFound,
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -308,6 +320,7 @@ impl Router {
             ));
         }
 
+        // The dispatcher reports an unknown service or method.
         let (found, arguments) = match entry.filter(|entry| entry.find_by_name(name).is_some()) {
             Some(entry) => listed_arguments(entry, name, body)
                 .map(|(method, arguments)| (Some((method, true)), arguments))?,
@@ -320,6 +333,7 @@ impl Router {
         })
     }
 
+    /// Passes a matched request to the dispatcher, in a codec that its method supports.
     fn dispatch(&self, head: &Parts, matched: MatchedRequest<'_>, mut reply: RestReply) {
         let timeout = header_text(&head.headers, TIMEOUT)
             .and_then(|ms| ms.parse().ok())
@@ -337,6 +351,8 @@ impl Router {
         reply.returns_text =
             has_route && method.is_some_and(|method| method.info.shape.returns_text);
 
+        // The arguments stay JSON unless the method supports only Hessian. A single argument is
+        // passed without an array.
         let Some(method) = method.filter(|method| method.info.has_hessian && !method.info.has_json)
         else {
             let content = if arguments.len() == 1 {

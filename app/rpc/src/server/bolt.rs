@@ -27,7 +27,19 @@ const REQUEST_HEAD_BYTES: usize = 22;
 /// Size of the fixed header of a Bolt response frame.
 const RESPONSE_HEAD_BYTES: usize = 20;
 
+/// Returns the shorter of the frame's timeout and the time until the caller's deadline.
+fn time_limit(kind: Kind, deadline_remain_ms: Option<i64>) -> Option<Duration> {
+    let timeout_ms = match kind {
+        Kind::Request { timeout_ms } if timeout_ms > 0 => Some(timeout_ms as u64),
+        _ => None,
+    };
+    let remain_ms = deadline_remain_ms.map(|remain| remain.max(0) as u64);
+    let limit_ms = [timeout_ms, remain_ms].into_iter().flatten().min();
+    limit_ms.map(Duration::from_millis)
+}
+
 impl Handler for Dispatcher {
+    /// Decodes a SOFARPC request, finds its method and dispatches it.
     fn request(&self, incoming: Incoming<'_>) {
         let Incoming {
             frame,
@@ -41,8 +53,8 @@ impl Handler for Dispatcher {
         let request = match Request::read(&frame, &mut decoder) {
             Ok(request) => request,
             // No handler exists for requests of this class.
-            Err(Error::Class { found, .. }) => {
-                let message = format!("No user processor found for request: {found}");
+            Err(Error::Class { found: class, .. }) => {
+                let message = format!("No user processor found for request: {class}");
                 return send_failure(&mut responder, Status::ServerException, &message);
             }
             Err(error) => {
@@ -51,19 +63,10 @@ impl Handler for Dispatcher {
             }
         };
 
-        let timeout_ms = match frame.head.kind {
-            Kind::Request { timeout_ms } if timeout_ms > 0 => Some(timeout_ms as u64),
-            _ => None,
-        };
-        let remain_ms = request
-            .deadline_remain_ms
-            .map(|remain| remain.max(0) as u64);
-        let deadline = [timeout_ms, remain_ms]
-            .into_iter()
-            .flatten()
-            .min()
-            .map(|ms| now + Duration::from_millis(ms));
+        let deadline =
+            time_limit(frame.head.kind, request.deadline_remain_ms).map(|limit| now + limit);
 
+        // The context reads its entries from the header, so add the trace entries from the body.
         let mut header = Cow::Borrowed(frame.header);
         for (key, value) in &request.trace {
             write_entry(header.to_mut(), key, value);
@@ -79,7 +82,7 @@ impl Handler for Dispatcher {
         });
 
         let entry = self.find_service(&request.service);
-        let found = entry.and_then(|entry| match &request.signatures {
+        let matched_method = entry.and_then(|entry| match &request.signatures {
             Some(types) => entry.find_method(&request.method, types.len(), |method| {
                 method.descriptor.signatures[..] == types[..]
             }),
@@ -91,7 +94,7 @@ impl Handler for Dispatcher {
             service: Cow::Borrowed(&request.service),
             method: &request.method,
             has_service: entry.is_some(),
-            found,
+            found: matched_method,
         };
 
         let arguments = match request.signatures {
@@ -102,7 +105,8 @@ impl Handler for Dispatcher {
             },
         };
 
-        let for_rules = || {
+        // Decodes the arguments a second time, in case a rule needs to inspect them.
+        let arguments_for_rules = || {
             let count = request.signatures.as_ref().map_or(0, |types| types.len());
             let mut reader = Decoder::with(frame.content, None, self.limits);
             // Skip to the arguments. This cannot fail, because the same bytes were parsed above.
@@ -113,7 +117,7 @@ impl Handler for Dispatcher {
         self.dispatch(
             &target,
             arguments,
-            for_rules,
+            arguments_for_rules,
             Finish::for_bolt(responder, context, timings),
         );
     }

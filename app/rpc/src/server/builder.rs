@@ -148,20 +148,9 @@ impl ServerBuilder {
         let addr = resolve_address(&self.addr)?;
         diwan_app_trace::requests_are_found_by(crate::trace::current_request_span);
 
-        let mut published = Vec::new();
-        for service in self.services {
-            let descriptor = service.service.descriptor();
-            let version = service.version.as_deref().unwrap_or(descriptor.version);
-            let name = unique_name(descriptor.interface, version, &service.unique_id);
-            let ready = Arc::new(AtomicBool::new(service.health.is_empty()));
-            published.push((name, ready, service));
-        }
+        let published = sort_by_unique_name(self.services)?;
 
-        published.sort_by(|(a, ..), (b, ..)| a.cmp(b));
-        if let Some(pair) = published.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            return Err(SetupError::Duplicate(pair[0].0.clone()));
-        }
-
+        // Internal services are neither registered nor gated by health checks.
         let gates: Vec<ReadinessGate> = published
             .iter()
             .filter(|(.., service)| !service.is_internal)
@@ -182,6 +171,7 @@ impl ServerBuilder {
         let limits = self.hessian;
         let session = self.session;
 
+        // Each call of this closure builds a dispatcher for use on one worker thread.
         let dispatchers: Dispatchers = Arc::new(move || {
             let services = published
                 .iter()
@@ -201,25 +191,10 @@ impl ServerBuilder {
             })
         });
 
-        let protocol = |binding: &Binding| -> Arc<dyn Protocol> {
-            let dispatchers = dispatchers.clone();
-            match binding {
-                Binding::Bolt => {
-                    Bolt::new(Arc::new(move || dispatchers() as Rc<dyn Handler>), session)
-                }
-                #[cfg(feature = "dubbo")]
-                Binding::Dubbo => Arc::new(crate::dubbo::Dubbo(dispatchers)),
-                #[cfg(feature = "triple")]
-                Binding::Triple => Arc::new(crate::triple::Triple(dispatchers)),
-                #[cfg(feature = "rest")]
-                Binding::Rest => Arc::new(crate::rest::Rest(dispatchers)),
-            }
-        };
-
         let protocols = self
             .bindings
             .iter()
-            .map(protocol)
+            .map(|binding| binding_protocol(*binding, dispatchers.clone(), session))
             .chain(self.protocols)
             .collect();
         let net =
@@ -235,6 +210,7 @@ impl ServerBuilder {
             net.local_addr(),
         ));
 
+        // Register the services without health checks now, and the others when their checks pass.
         for gate in gates.iter().filter(|gate| gate.checks.is_empty()) {
             announcer.announce(&gate.name)?;
         }
@@ -385,6 +361,8 @@ struct ReadinessGate {
     checks: Vec<Arc<dyn HealthCheck>>,
 }
 
+/// Starts a task that publishes each service as soon as its health checks pass. The returned flag
+/// becomes true when all services are published.
 fn spawn_health_checks(
     net: &NetServer,
     gates: Vec<ReadinessGate>,
@@ -397,13 +375,13 @@ fn spawn_health_checks(
     }
 
     net.workers().spawn(0, move || async move {
-        let mut closed: Vec<ReadinessGate> = gates
+        let mut pending: Vec<ReadinessGate> = gates
             .into_iter()
             .filter(|gate| !gate.checks.is_empty())
             .collect();
-        while !closed.is_empty() && !ready_sender.is_closed() {
-            let mut still_closed = Vec::new();
-            for gate in closed {
+        while !pending.is_empty() && !ready_sender.is_closed() {
+            let mut still_pending = Vec::new();
+            for gate in pending {
                 match first_failed_check(&gate.checks).await {
                     None => {
                         gate.ready.store(true, Relaxed);
@@ -414,13 +392,13 @@ fn spawn_health_checks(
                     }
                     Some(problem) => {
                         tracing::warn!(service = gate.name, problem, "a health check failed; the service is not published yet");
-                        still_closed.push(gate);
+                        still_pending.push(gate);
                     }
                 }
             }
 
-            closed = still_closed;
-            if !closed.is_empty() {
+            pending = still_pending;
+            if !pending.is_empty() {
                 tokio::time::sleep(HEALTH_RETRY).await;
             }
         }
@@ -428,6 +406,44 @@ fn spawn_health_checks(
         let _ = ready_sender.send(true);
     });
     ready_receiver
+}
+
+/// Returns each service with its unique name and its readiness flag, sorted by name. Fails if two
+/// services have the same name.
+fn sort_by_unique_name(
+    services: Vec<Published>,
+) -> Result<Vec<(String, Arc<AtomicBool>, Published)>, SetupError> {
+    let mut published = Vec::new();
+    for service in services {
+        let descriptor = service.service.descriptor();
+        let version = service.version.as_deref().unwrap_or(descriptor.version);
+        let name = unique_name(descriptor.interface, version, &service.unique_id);
+        let ready = Arc::new(AtomicBool::new(service.health.is_empty()));
+        published.push((name, ready, service));
+    }
+
+    published.sort_by(|(a, ..), (b, ..)| a.cmp(b));
+    if let Some(pair) = published.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+        return Err(SetupError::Duplicate(pair[0].0.clone()));
+    }
+    Ok(published)
+}
+
+/// Creates the protocol handler that serves one binding.
+fn binding_protocol(
+    binding: Binding,
+    dispatchers: Dispatchers,
+    session: SessionOptions,
+) -> Arc<dyn Protocol> {
+    match binding {
+        Binding::Bolt => Bolt::new(Arc::new(move || dispatchers() as Rc<dyn Handler>), session),
+        #[cfg(feature = "dubbo")]
+        Binding::Dubbo => Arc::new(crate::dubbo::Dubbo(dispatchers)),
+        #[cfg(feature = "triple")]
+        Binding::Triple => Arc::new(crate::triple::Triple(dispatchers)),
+        #[cfg(feature = "rest")]
+        Binding::Rest => Arc::new(crate::rest::Rest(dispatchers)),
+    }
 }
 
 async fn first_failed_check(checks: &[Arc<dyn HealthCheck>]) -> Option<String> {

@@ -38,8 +38,9 @@ impl Dispatcher {
         context: Arc<Context>,
     ) {
         let entry = self.find_by_key(call.service);
-        let open = || call.form.decoder(call.arguments, self.limits);
+        let argument_decoder = || call.form.decoder(call.arguments, self.limits);
 
+        // Dubbo's built-in methods `$echo` and `$invoke` are recognized by name and argument count.
         let error_text = match (entry, call.method, call.count) {
             (Some(entry), ..) if call.form == ValueEncoding::Fastjson2 && !entry.has_fastjson2 => {
                 Some(
@@ -47,12 +48,12 @@ impl Dispatcher {
                         .into(),
                 )
             }
-            (Some(_), "$echo", 1) => match open().value() {
+            (Some(_), "$echo", 1) => match argument_decoder().value() {
                 Ok(value) => reply.send_value(Payload::Hessian(&value), &[]).err(),
                 Err(error) => Some(error.to_string()),
             },
             (Some(entry), "$invoke" | "$invokeAsync", 3) => {
-                match GenericCall::read(&mut open(), entry, &context) {
+                match GenericCall::read(&mut argument_decoder(), entry, &context) {
                     Ok(generic) => {
                         let target = RequestTarget::new(
                             call.service,
@@ -60,6 +61,8 @@ impl Dispatcher {
                             &generic.method,
                             generic.found,
                         );
+                        // The result is converted to maps and lists, unless the caller asked for it
+                        // unchanged.
                         let finish = if context.entry("generic") == Some(RAW_RETURN) {
                             Finish::new(reply, context)
                         } else {
@@ -101,6 +104,8 @@ struct GenericCall<'e> {
 }
 
 impl<'e> GenericCall<'e> {
+    /// Reads the three arguments of `$invoke`: the method's name, its parameter types and its
+    /// arguments. Finds the method, and encodes the arguments again with its declared types.
     fn read(
         decoder: &mut Decoder<'_>,
         entry: &'e ServiceEntry,

@@ -148,6 +148,7 @@ where
         self.codecs.info()
     }
 
+    /// Decodes the arguments, runs the method and sends its result.
     fn call(self: Rc<Self>, incoming: Incoming<'_, '_>) {
         let Incoming {
             arguments,
@@ -156,6 +157,7 @@ where
             unmatched,
         } = incoming;
 
+        // Reuse an allocation for the method's future.
         let mut slot = self
             .spare
             .borrow_mut()
@@ -168,8 +170,10 @@ where
         // Decode and start in one place, because every closure that the arguments pass through
         // moves them, and they may be large.
         let mut decoded = Ok(());
+        // A call that has to wait in a queue is not polled yet. Otherwise, `first_poll` keeps the
+        // value `Ready(None)` if the method panics.
         let may_begin = finish.wait.is_none();
-        let mut first = if may_begin {
+        let mut first_poll = if may_begin {
             Poll::Ready(None)
         } else {
             Poll::Pending
@@ -182,12 +186,14 @@ where
                         .end_phase(|details| &mut details.deserialization);
                     slot.set(Some((self.run)(arguments, blocking)));
                     if may_begin && let Some(future) = slot.as_mut().as_pin_mut() {
-                        first = future.poll(&mut cx).map(Some);
+                        first_poll = future.poll(&mut cx).map(Some);
                     }
                 });
             }))
         });
 
+        // If the signature did not match exactly, a decoding error means that the method does not
+        // exist.
         if let Err(reason) = decoded {
             self.recycle_slot(slot);
             return match unmatched {
@@ -196,11 +202,12 @@ where
             };
         }
 
-        if let Poll::Ready(output) = &first {
+        if let Poll::Ready(output) = &first_poll {
             self.recycle_slot(slot);
             return self.send_result(output.as_ref(), finish);
         }
 
+        // The method is still pending, so a task finishes it.
         finish.reply().defer();
         tokio::task::spawn_local(async move {
             if !finish.wait_while_queued().await {

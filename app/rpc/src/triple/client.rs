@@ -86,6 +86,8 @@ impl Job for QueuedCall {
 }
 
 impl TripleChannel {
+    /// Builds the HTTP/2 request head of a call, with its baggage, trace context and service
+    /// headers.
     fn request_head(
         &self,
         request: &Request<'_>,
@@ -109,6 +111,7 @@ impl TripleChannel {
         };
         let attachments = || entries.attachments().filter(|(key, _)| !is_reserved(key));
         headers::insert_headers(fields, attachments());
+        // HTTP/2 header names are lowercase, so Dubbo sends the original spelling separately.
         if self.variant == TripleVariant::Dubbo {
             key_case::record_key_case(fields, attachments().map(|(key, _)| key));
         }
@@ -138,6 +141,7 @@ impl TripleChannel {
                 (names::VERSION, service.version.unwrap_or_default()),
                 (names::GROUP, service.group),
             ]),
+            // SOFARPC puts the unique ID in the version header.
             TripleVariant::Sofa => binding_headers.extend([
                 (names::VERSION, service.group),
                 (TARGET_SERVICE, &unique_name),
@@ -244,6 +248,8 @@ fn uses_gzip(request: &Request<'_>) -> bool {
     compressor.is_some_and(|compressor| compressor == names::GZIP)
 }
 
+/// Runs the HTTP/2 client on one connection, and starts the queued calls on it. The future yields
+/// the reason why the connection has ended, or `None` if the queue is closed.
 fn serve_connection(
     socket: Socket,
     jobs: Rc<JobQueue<QueuedCall>>,
@@ -290,17 +296,19 @@ fn serve_connection(
                 }
             };
 
-            let mut start = |head| {
+            let mut open_stream = |head| {
                 sender
                     .send_request(head, false)
                     .map_err(|error| Failure::unsendable(&error))
             };
-            let QueuedCall(head, purpose) = job;
-            match purpose {
-                CallKind::Stream(opened) => drop(opened.send(start(head))),
+            let QueuedCall(head, kind) = job;
+            // The caller drives a streaming call itself. A unary call runs in a task, which reports
+            // a timeout to this loop.
+            match kind {
+                CallKind::Stream(opened) => drop(opened.send(open_stream(head))),
                 CallKind::Unary(.., pending) if pending.is_abandoned() => {}
                 CallKind::Unary(message, reader, pending) => {
-                    let streams = start(head);
+                    let streams = open_stream(head);
                     let timed_out = timed_out.clone();
                     tokio::task::spawn_local(async move {
                         if pending
@@ -394,6 +402,7 @@ impl ResponseReader {
             }
         }
 
+        // The status is in the trailers, unless the response consists only of headers.
         if !fields.contains_key(names::STATUS) {
             let trailers = poll_fn(|cx| messages.body.poll_trailers(cx)).await;
             fields.extend(
@@ -403,16 +412,13 @@ impl ResponseReader {
             );
         }
 
-        match read_status(&fields)
-            .ok_or_else(|| Failure::unreadable(&"the response has no grpc-status"))?
-        {
-            Status { code: Code::OK, .. } => truncated.map_or(Ok(()), Err)?,
-            status => {
-                deliver(ResponseBody::Thrown(Box::new(status_to_exception(
-                    status, &fields,
-                )?)))
-                .await?
-            }
+        let status = read_status(&fields)
+            .ok_or_else(|| Failure::unreadable(&"the response has no grpc-status"))?;
+        if status.code != Code::OK {
+            let exception = status_to_exception(status, &fields)?;
+            deliver(ResponseBody::Thrown(Box::new(exception))).await?;
+        } else if let Some(failure) = truncated {
+            return Err(failure);
         }
         Ok(key_case::restore_key_case(&fields).collect())
     }
@@ -495,6 +501,8 @@ impl OpenedStream {
             .as_ref()
             .map(|hessian| hessian.encode_arguments);
 
+        // Encode each request as Protobuf if the method has that codec, and otherwise as wrapped
+        // Hessian.
         let wrapper = self.reader.wrapper;
         let types: Vec<Cow<'static, str>> = method.signatures.clone();
         let messages = requests.map(move |request| match (protobuf, wrapper.zip(hessian)) {
@@ -510,6 +518,7 @@ impl OpenedStream {
             messages
         };
 
+        // The call runs on a network worker, and is cancelled when the caller drops the responses.
         let (deliver, responses) = mpsc::channel(1);
         let workers = self.workers;
         workers.spawn_connection(move |_| async move {
@@ -559,6 +568,7 @@ impl OpenedStream {
                     break;
                 }
             }
+            // End the request stream. The call continues until the responses end or it times out.
             let _ = stream.send_data(Bytes::new(), true);
             drop(messages);
             std::future::pending().await

@@ -19,6 +19,8 @@ const SERVING: i32 = 1;
 const NOT_SERVING: i32 = 2;
 const SERVICE_UNKNOWN: i32 = 3;
 
+/// Serves gRPC's health service. `Check` responds once. `Watch` sends each change of the status,
+/// until the call is cancelled or the server stops.
 pub(super) async fn serve_health_check(
     method: &str,
     mut messages: IncomingMessages,
@@ -46,7 +48,7 @@ pub(super) async fn serve_health_check(
         );
     };
 
-    let mut sent = None;
+    let mut last_sent = None;
     let status = loop {
         let is_stopping = writer.connection().is_draining();
         let health = if is_stopping {
@@ -58,7 +60,7 @@ pub(super) async fn serve_health_check(
             break Status::new(Code::NOT_FOUND, "unknown service");
         }
 
-        if sent.replace(health) != Some(health)
+        if last_sent.replace(health) != Some(health)
             && let Err(status) = writer
                 .write(frame_message(|out| out.extend(health.encode_to_vec())))
                 .await

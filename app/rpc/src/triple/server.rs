@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, Waker};
 
 use bytes::Bytes;
@@ -27,6 +28,7 @@ use super::transport::{
     is_gzip,
 };
 use super::{health, key_case};
+use crate::Context;
 use crate::binding::ServiceKey;
 use crate::headers::{self, header_text};
 use crate::server::{
@@ -79,6 +81,7 @@ fn close_reason(error: h2::Error, connection: &Connection) -> CloseReason {
     })
 }
 
+/// Serves gRPC over HTTP/2 on one connection until it closes, and returns the reason.
 async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseReason {
     let connection = socket.connection().clone();
     connection.set_not_releasable();
@@ -98,17 +101,20 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
     };
 
     let budget = MemoryBudget::new(dispatcher.request_bytes_max);
-    let mut idle = pin!(sleep(limits.idle_timeout));
+    let mut idle_timer = pin!(sleep(limits.idle_timeout));
     let mut is_closing = false;
 
     poll_fn(|cx| {
         let instruction = connection.poll_instruction(cx);
+
+        // The timer is not reset on each read. When it fires, check whether the connection has
+        // really been idle, and set it again.
         let mut is_idle = false;
-        while idle.as_mut().poll(cx).is_ready() {
+        while idle_timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
             let idle_at = connection.last_read() + limits.idle_timeout;
             is_idle = now >= idle_at && connection.in_flight() == 0;
-            idle.as_mut().reset(if now < idle_at {
+            idle_timer.as_mut().reset(if now < idle_at {
                 idle_at
             } else {
                 now + limits.idle_timeout
@@ -140,6 +146,7 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
             }
         }
 
+        // Send everything that this round has written in one batch.
         match socket.poll_send(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(CloseReason::Io(error)),
             _ if instruction == Some(Instruction::Close) => Poll::Ready(CloseReason::Drained),
@@ -149,6 +156,7 @@ async fn serve_connection(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseRe
     .await
 }
 
+/// Starts handling a request, unless it is not gRPC or too many requests are in flight.
 fn accept_request(
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
@@ -221,6 +229,7 @@ fn find_grpc_method<'e>(entry: &'e ServiceEntry, name: &str) -> Option<&'e Metho
     })
 }
 
+/// Finds the method that a gRPC request calls, reads its message and dispatches it.
 async fn handle_request(
     head: Parts,
     mut messages: IncomingMessages,
@@ -232,34 +241,13 @@ async fn handle_request(
     let (interface, name) = path.split_once('/').unwrap_or((path, ""));
     let (variant, key) = requested_service(&head, interface);
 
-    let entry = dispatcher.find_by_key(key).or_else(|| {
-        // Dubbo's default version stands for no version.
-        let unversioned = ServiceKey {
-            version: None,
-            ..key
-        };
-        dispatcher.find_by_key(unversioned).filter(|entry| {
-            key.version == Some("1.0.0") && ServiceKey::parse(&entry.name) == unversioned
-        })
-    });
+    let entry = find_service(&dispatcher, key);
     if entry.is_none() && interface == health::SERVICE {
         return health::serve_health_check(name, messages, writer, &dispatcher).await;
     }
 
     let method = entry.and_then(|entry| find_grpc_method(entry, name));
-    let call_timeout = head
-        .headers
-        .get(names::TIMEOUT)
-        .and_then(|value| parse_timeout(value.as_bytes()));
-    let context = if head.headers.contains_key(names::HEADER_CONVERT) {
-        headers::context_from_entries(
-            key_case::restore_key_case(&head.headers),
-            connection.now(),
-            call_timeout,
-        )
-    } else {
-        headers::context_from_headers(&head.headers, connection.now(), call_timeout)
-    };
+    let context = request_context(&head, &connection);
 
     let target = || RequestTarget::new(key, entry, name, method.map(|method| (method, true)));
     let info = method.map(|method| method.info).unwrap_or_default();
@@ -274,6 +262,8 @@ async fn handle_request(
         reads_exceptions: variant == TripleVariant::Dubbo && !is_grpc_library(&head),
     };
 
+    // A stream reads its messages later, and an unknown method is rejected without reading any.
+    // Dubbo's built-in methods, such as `$invoke`, are not listed but have a message.
     let is_built_in = entry.is_some() && name.starts_with('$');
     if info.is_stream {
         messages.body.read_ahead();
@@ -302,6 +292,7 @@ async fn handle_request(
         );
     }
 
+    // The message is Triple's wrapper around serialized arguments.
     let (wrapper, arguments) = match reply.variant.unwrap_arguments(&message, dispatcher.limits) {
         Ok(unwrapped) => unwrapped,
         Err(reason) => {
@@ -321,6 +312,38 @@ async fn handle_request(
         wrapper.types.is_empty() || method.descriptor.signatures == wrapper.types
     };
     dispatcher.invoke(&call, is_exact, reply, context);
+}
+
+/// Finds the service that a request names.
+fn find_service<'d>(dispatcher: &'d Dispatcher, key: ServiceKey<'_>) -> Option<&'d ServiceEntry> {
+    dispatcher.find_by_key(key).or_else(|| {
+        // Dubbo's default version stands for no version.
+        let unversioned = ServiceKey {
+            version: None,
+            ..key
+        };
+        dispatcher.find_by_key(unversioned).filter(|entry| {
+            key.version == Some("1.0.0") && ServiceKey::parse(&entry.name) == unversioned
+        })
+    })
+}
+
+/// Builds the context of a call from its headers. Restores the case of their names if the client
+/// has recorded it.
+fn request_context(head: &Parts, connection: &Connection) -> Arc<Context> {
+    let call_timeout = head
+        .headers
+        .get(names::TIMEOUT)
+        .and_then(|value| parse_timeout(value.as_bytes()));
+    if head.headers.contains_key(names::HEADER_CONVERT) {
+        headers::context_from_entries(
+            key_case::restore_key_case(&head.headers),
+            connection.now(),
+            call_timeout,
+        )
+    } else {
+        headers::context_from_headers(&head.headers, connection.now(), call_timeout)
+    }
 }
 
 /// Reads the request of a unary call. Ends the call if it does not have exactly one message.

@@ -101,6 +101,8 @@ where
     F: Fn(Streaming<A>) -> Fut,
     Fut: Future<Output = Result<Streaming<T>, RpcError>>,
 {
+    /// Runs a streaming method: passes it the decoded requests, writes its responses, and ends the
+    /// call with a status.
     async fn serve(&self, streams: ServerStreams, mut finish: Finish) {
         let ServerStreams {
             messages,
@@ -135,6 +137,7 @@ where
             }
         });
 
+        // Set if the final status is an error of the method itself, rather than of the transport.
         let is_method_status = Cell::new(false);
         let respond = async {
             let mut responses =

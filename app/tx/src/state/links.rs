@@ -268,13 +268,16 @@ impl ClientStateMachine {
             self.complete_request(ticket, Err(failure));
         }
 
-        let is_wanted = self.config.role == Role::Tm || !self.resources.is_empty();
+        // A resource manager connects only once it has a resource to register.
+        let needs_connection = self.config.role == Role::Tm || !self.resources.is_empty();
         for index in 0..self.servers.len() {
             let server = &mut self.servers[index];
             server.skipped_until.take_if(|until| *until <= now);
             let connect_timeout = self.config.connect_timeout;
             match server.link {
-                LinkState::Idle { until } if until <= now && is_wanted => self.dial(index, now),
+                LinkState::Idle { until } if until <= now && needs_connection => {
+                    self.dial(index, now)
+                }
                 LinkState::Dialing { until } if until <= now => {
                     self.close_connection(
                         index,
@@ -372,6 +375,8 @@ impl ClientStateMachine {
         }
     }
 
+    /// Marks the connection as ready and sends the waiting requests, or closes it if the
+    /// coordinator has not accepted the registration.
     fn on_registration_response(
         &mut self,
         connection: Connection,
@@ -400,6 +405,7 @@ impl ClientStateMachine {
         }
 
         let server = &mut self.servers[connection.server];
+        // The response to a later registration, of additional resources, changes nothing.
         if !matches!(server.link, LinkState::Registering { .. }) {
             return;
         }

@@ -343,7 +343,8 @@ fn request_rejected_by_a_follower_is_resent_to_another_server() {
         let outcome = Outcome::failure(ExceptionCode::NotRaftLeader, reason);
         Message::GlobalCommitResult(outcome, GlobalStatus::UnKnown)
     };
-    let certain = rejection(" The current TC is not a leader node, interrupt processing !");
+    // This rejection proves that the request was not executed.
+    let not_leader = rejection(" The current TC is not a leader node, interrupt processing !");
 
     let mut harness = Harness::new(Role::Tm, 3);
     let connections = [harness.accept(0), harness.accept(1), harness.accept(2)];
@@ -351,41 +352,41 @@ fn request_rejected_by_a_follower_is_resent_to_another_server() {
     // Even a non-repeatable request is resent.
     let ticket = harness.request(begin_message(), false);
     let last_target = |harness: &Harness| harness.sent.last().unwrap().0;
-    let mut refused = Vec::new();
+    let mut followers = Vec::new();
     for _ in 0..2 {
         let follower = last_target(&harness);
         let id = harness.last_sent(follower).0;
-        harness.respond(follower, id, certain.clone());
-        refused.push(follower);
+        harness.respond(follower, id, not_leader.clone());
+        followers.push(follower);
     }
     let leader = last_target(&harness);
-    assert!(!refused.contains(&leader));
+    assert!(!followers.contains(&leader));
 
     // Later requests go directly to the leader, regardless of the server in their xid.
     harness.request(
-        commit_message(&format!("tc{}:8091:5", refused[0].server)),
+        commit_message(&format!("tc{}:8091:5", followers[0].server)),
         true,
     );
     assert_eq!(last_target(&harness), leader);
 
     // There is no leader for a while.
     let id = harness.last_sent(leader).0;
-    harness.respond(leader, id, certain.clone());
-    harness.respond(leader, id - 1, certain);
+    harness.respond(leader, id, not_leader.clone());
+    harness.respond(leader, id - 1, not_leader);
     assert!(harness.results.is_empty());
-    let count = harness.sent.len();
+    let sent_before = harness.sent.len();
     harness.advance_time(SECOND);
-    assert_eq!(harness.sent.len(), count + 2);
+    assert_eq!(harness.sent.len(), sent_before + 2);
 
     // A request that may have been executed is not resent.
-    let (connection, _, id, _) = harness.sent[count..]
+    let (connection, _, id, _) = harness.sent[sent_before..]
         .iter()
         .find(|(.., message)| *message == Some(begin_message()))
         .cloned()
         .unwrap();
-    let unknown = rejection("seata raft state machine exception: Is not leader");
-    harness.respond(connection, id, unknown.clone());
-    assert_eq!(harness.results[&ticket], Ok(unknown));
+    let uncertain_rejection = rejection("seata raft state machine exception: Is not leader");
+    harness.respond(connection, id, uncertain_rejection.clone());
+    assert_eq!(harness.results[&ticket], Ok(uncertain_rejection));
     assert_eq!(connections.len(), 3);
 }
 
@@ -509,7 +510,7 @@ fn duplicate_order_runs_once_and_every_requester_gets_the_result() {
     let mut harness = resource_manager(2);
     let first = harness.accept(0);
     let second = harness.accept(1);
-    let order = |id, harness: &mut Harness, connection| {
+    let receive_order = |id, harness: &mut Harness, connection| {
         harness.receive_frame(
             connection,
             Kind::Request,
@@ -518,11 +519,14 @@ fn duplicate_order_runs_once_and_every_requester_gets_the_result() {
         );
     };
 
-    order(5, &mut harness, first);
-    order(6, &mut harness, first);
-    order(9, &mut harness, second);
+    // The same commit arrives three times, over two connections, and runs once.
+    receive_order(5, &mut harness, first);
+    receive_order(6, &mut harness, first);
+    receive_order(9, &mut harness, second);
     assert_eq!(harness.orders.len(), 1);
 
+    // Each connection gets one response, for its latest request, even if completion is reported
+    // twice.
     harness.sent.clear();
     let (number, commit, _) = harness.orders[0].clone();
     assert!(commit);
@@ -542,7 +546,7 @@ fn duplicate_order_runs_once_and_every_requester_gets_the_result() {
     assert_eq!(harness.sent, sent);
 
     // After completion, the same order is treated as a new one.
-    order(7, &mut harness, first);
+    receive_order(7, &mut harness, first);
     assert_eq!(harness.orders.len(), 2);
 }
 
@@ -641,43 +645,48 @@ proptest! {
     /// requests.
     #[test]
     fn every_request_ends_once_and_in_time(steps in prop::collection::vec(any_step(), 1..60)) {
-        let mut world = resource_manager(2);
-        let mut asked = Vec::new();
+        let mut harness = resource_manager(2);
+        let mut requests = Vec::new();
         let mut running: Vec<(OrderId, i64)> = Vec::new();
+        let latest_connection = |harness: &Harness, server| {
+            harness.dialed.iter().rev().find(|connection| connection.server == server).copied()
+        };
+
         for step in steps {
             match step {
                 Step::Ask { repeatable } => {
                     // Embed the request's number, so that sent frames can be identified.
-                    let message = commit_message(&format!("{}", asked.len()));
-                    let ticket = world.request(message.clone(), repeatable);
-                    asked.push((ticket, message, world.now));
+                    let message = commit_message(&format!("{}", requests.len()));
+                    let ticket = harness.request(message.clone(), repeatable);
+                    requests.push((ticket, message, harness.now));
                 }
-                Step::Wait(ms) => world.advance_time(Duration::from_millis(ms)),
+                Step::Wait(ms) => harness.advance_time(Duration::from_millis(ms)),
                 Step::Connect(server) => {
-                    if let Some(connection) = world.dialed.iter().rev().find(|one| one.server == server).copied() {
-                        world.state.on_connected(connection, world.now);
-                        world.collect_outputs();
+                    if let Some(connection) = latest_connection(&harness, server) {
+                        harness.state.on_connected(connection, harness.now);
+                        harness.collect_outputs();
                         for id in 1..4 {
-                            world.respond(connection, id, registration_result(true));
+                            harness.respond(connection, id, registration_result(true));
                         }
                     }
                 }
                 Step::Lose(server) => {
-                    if let Some(connection) = world.dialed.iter().rev().find(|one| one.server == server).copied() {
-                        world.lose_connection(connection);
+                    if let Some(connection) = latest_connection(&harness, server) {
+                        harness.lose_connection(connection);
                     }
                 }
                 Step::Answer { server, back } => {
-                    let last = world.sent.iter().rev().find(|(to, ..)| to.server == server);
+                    let last = harness.sent.iter().rev().find(|(to, ..)| to.server == server);
                     if let Some((connection, _, id, _)) = last.cloned() {
-                        world.respond(connection, id - back, committed_result());
+                        harness.respond(connection, id - back, committed_result());
                     }
                 }
                 Step::Order(server, branch) => {
-                    if let Some(connection) = world.dialed.iter().rev().find(|one| one.server == server).copied() {
-                        let before = world.orders.len();
-                        world.receive_frame(connection, Kind::Request, 1, Some(Message::BranchCommit(branch_end(branch))));
-                        for (order, _, end) in &world.orders[before..] {
+                    if let Some(connection) = latest_connection(&harness, server) {
+                        let before = harness.orders.len();
+                        let commit = Message::BranchCommit(branch_end(branch));
+                        harness.receive_frame(connection, Kind::Request, 1, Some(commit));
+                        for (order, _, end) in &harness.orders[before..] {
                             prop_assert!(running.iter().all(|(_, branch)| *branch != end.branch_id));
                             running.push((*order, end.branch_id));
                         }
@@ -685,21 +694,25 @@ proptest! {
                 }
                 Step::CarryOut => {
                     if let Some((order, branch)) = running.pop() {
-                        world.state.on_order_finished(order, &branch_ended(branch), world.now);
-                        world.collect_outputs();
+                        harness.state.on_order_finished(order, &branch_ended(branch), harness.now);
+                        harness.collect_outputs();
                     }
                 }
             }
-            let open = asked.iter().filter(|(ticket, ..)| !world.results.contains_key(ticket));
-            prop_assert!(open.count() <= 4);
-            for (ticket, _, at) in &asked {
-                prop_assert!(world.results.contains_key(ticket) || world.now < *at + 30 * SECOND);
+
+            // At most four requests are pending, and none for longer than the timeout.
+            let pending = requests.iter().filter(|(ticket, ..)| !harness.results.contains_key(ticket));
+            prop_assert!(pending.count() <= 4);
+            for (ticket, _, started_at) in &requests {
+                prop_assert!(harness.results.contains_key(ticket) || harness.now < *started_at + 30 * SECOND);
             }
         }
-        world.advance_time(30 * SECOND);
-        for (ticket, message, _) in &asked {
-            let was_sent = world.sent.iter().any(|(_, _, _, sent)| sent.as_ref() == Some(message));
-            match &world.results[ticket] {
+
+        // After the timeout, every request has a result that shows whether it was sent.
+        harness.advance_time(30 * SECOND);
+        for (ticket, message, _) in &requests {
+            let was_sent = harness.sent.iter().any(|(_, _, _, sent)| sent.as_ref() == Some(message));
+            match &harness.results[ticket] {
                 Ok(_) | Err(Failure::TimedOut(_) | Failure::Lost(_)) => prop_assert!(was_sent),
                 Err(Failure::NotConnected(_) | Failure::TooMany(_)) => prop_assert!(!was_sent),
             }

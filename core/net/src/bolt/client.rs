@@ -66,6 +66,7 @@ impl Client {
         Self::connect_with(workers, || worker, addr, options)
     }
 
+    /// Starts one task for each connection of the client, on the worker that `next_worker` selects.
     fn connect_with(
         workers: &Workers,
         next_worker: impl Fn() -> usize,
@@ -87,20 +88,22 @@ impl Client {
                     commands,
                 };
 
-                let slot = (peer.shared.clone(), peer.commands.downgrade());
+                let peer_shared = peer.shared.clone();
+                // The task must not keep its own mailbox open after the last handle is dropped.
+                let commands = peer.commands.downgrade();
                 let options = options.clone();
                 let shared = shared.clone();
                 workers.spawn(next_worker(), move || async move {
                     let handler = options.handler.as_ref().map(|factory| factory());
-                    let slot = ConnectionTask {
-                        peer: slot.0,
-                        commands: slot.1,
+                    let task = ConnectionTask {
+                        peer: peer_shared,
+                        commands,
                         mailbox: Rc::new(RefCell::new(mailbox)),
                         options,
                         shared,
                         handler,
                     };
-                    slot.run().await;
+                    task.run().await;
                 });
                 peer
             })
@@ -167,6 +170,8 @@ struct ConnectionTask {
 }
 
 impl ConnectionTask {
+    /// Keeps the connection open, and reconnects with a backoff until the peer is closed or
+    /// dropped.
     async fn run(self) {
         if self.options.lazy && !self.wait_for_command().await {
             return self.peer.set_state(PeerState::Closed);
@@ -178,19 +183,18 @@ impl ConnectionTask {
             let failure = match self.connect().await {
                 Ok(stream) => {
                     let connected_at = Instant::now();
-                    match self.run_connection(stream).await {
-                        None => break,
-                        Some(reason) => {
-                            self.report_event(&ClientEvent::Closed(self.peer.addr, reason.clone()));
-                            // Reset the backoff only if the connection lasted. A server that
-                            // accepts and immediately closes counts as a failure.
-                            if connected_at.elapsed() > self.options.connect_timeout {
-                                backoff.reset();
-                                continue;
-                            }
-                            reason
-                        }
+                    let Some(reason) = self.run_connection(stream).await else {
+                        break;
+                    };
+                    self.report_event(&ClientEvent::Closed(self.peer.addr, reason.clone()));
+
+                    // Reset the backoff only if the connection lasted. A server that accepts and
+                    // immediately closes counts as a failure.
+                    if connected_at.elapsed() > self.options.connect_timeout {
+                        backoff.reset();
+                        continue;
                     }
+                    reason
                 }
                 Err(reason) => {
                     Stats::add(&self.shared.stats.connect_failed, 1);
@@ -200,10 +204,8 @@ impl ConnectionTask {
             };
 
             self.peer.set_state(PeerState::Down);
-            if !self
-                .fail_calls_until(Instant::now() + with_jitter(backoff.next_delay()), &failure)
-                .await
-            {
+            let retry_at = Instant::now() + with_jitter(backoff.next_delay());
+            if !self.fail_calls_until(retry_at, &failure).await {
                 break;
             }
         }

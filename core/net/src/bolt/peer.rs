@@ -134,6 +134,7 @@ impl Peer {
             is_in_flight: true,
         };
 
+        // Errors are also delivered through the returned future, which decrements this count again.
         if self.shared.calls.fetch_add(1, Relaxed) >= self.shared.calls_max {
             let limit = self.shared.calls_max;
             let _ = reply.send(Err(CallError::TooManyCalls {

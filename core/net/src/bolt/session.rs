@@ -367,6 +367,8 @@ impl OutgoingCalls {
         }
     }
 
+    /// Executes the commands that the peer's handles have queued. While the send buffer is full,
+    /// calls fail and one-way requests are dropped.
     fn process_commands(&mut self, cx: &mut Context<'_>, connection: &Connection) {
         let mut mailbox = self.mailbox.borrow_mut();
         while let Poll::Ready(command) = mailbox.poll_recv(cx) {

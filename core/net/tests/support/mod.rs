@@ -22,6 +22,9 @@ pub const ANY: &str = "127.0.0.1:0";
 pub struct ActionHandler;
 
 impl Handler for ActionHandler {
+    /// Executes the action that the request's class names. `echo` returns the content, `later` does
+    /// so after that many milliseconds, and `call me back` returns the result of a call to the
+    /// client.
     fn request(&self, mut incoming: Incoming<'_>) {
         let content = incoming.frame.content.to_vec();
         let action = String::from_utf8_lossy(incoming.frame.class).into_owned();

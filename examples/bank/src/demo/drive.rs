@@ -72,6 +72,7 @@ pub(super) struct Outage {
 
 /// Sends every transfer. After a third of them, it kills and replaces an account service. After two
 /// thirds, it kills and restarts the node.
+/// In between, it lowers the transfer limit and injects an overload.
 pub(super) async fn run_transfers(
     bank: &mut BankProcesses,
     lines: &[Line],
@@ -85,6 +86,7 @@ pub(super) async fn run_transfers(
     let kill_service_at = transfers.len() / 3;
     let kill_node_at = transfers.len() * 2 / 3;
 
+    // The senders share the list of transfers and the index of the next one.
     let queue = Arc::new((AtomicUsize::new(0), transfers));
     let (report, mut reported) = mpsc::unbounded_channel();
     for _ in 0..in_flight {
@@ -96,18 +98,19 @@ pub(super) async fn run_transfers(
 
     let progress = Progress::new(queue.1.len());
     let mut finished = Vec::new();
-    let mut service = Outage::default();
-    let mut node = Outage::default();
+    let mut service_outage = Outage::default();
+    let mut node_outage = Outage::default();
     let overload_at = queue.1.len() / 2;
     let mut overload = None;
     let limit_at = queue.1.len() * 2 / 5;
     let mut limit_lowered = false;
 
+    // Each disruption starts when a certain number of transfers has finished.
     while let Some(outcome) = reported.recv().await {
         finished.push(outcome);
         progress.advance(finished.len());
         if finished.len() == kill_service_at {
-            service = replace_service(bank, &progress).await?;
+            service_outage = replace_service(bank, &progress).await?;
         }
         if finished.len() == overload_at {
             overload = Some(OverloadResult::inject(bank)?);
@@ -117,7 +120,7 @@ pub(super) async fn run_transfers(
             limit_lowered = true;
         }
         if finished.len() == kill_node_at {
-            node = restart_node(bank, &progress).await?;
+            node_outage = restart_node(bank, &progress).await?;
         }
     }
 
@@ -128,9 +131,10 @@ pub(super) async fn run_transfers(
         None => None,
     };
 
-    let bad = lines.iter().filter_map(|line| {
-        let bad = line.content.as_ref().err()?;
-        let outcome = Outcome::BadLine(bad.reason.clone());
+    // Lines that could not be parsed also appear in the results.
+    let bad_lines = lines.iter().filter_map(|line| {
+        let bad_line = line.content.as_ref().err()?;
+        let outcome = Outcome::BadLine(bad_line.reason.clone());
         Some(LineOutcome {
             number: line.number,
             transfer: None,
@@ -138,7 +142,7 @@ pub(super) async fn run_transfers(
             duration: Duration::ZERO,
         })
     });
-    finished.extend(bad);
+    finished.extend(bad_lines);
     finished.sort_by_key(|outcome| outcome.number);
 
     Ok(RunResults {
@@ -146,8 +150,8 @@ pub(super) async fn run_transfers(
         nodes: bank.node_count(),
         outcomes: finished,
         duration,
-        service,
-        node,
+        service: service_outage,
+        node: node_outage,
         overload,
         limit_lowered,
     })

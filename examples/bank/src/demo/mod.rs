@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 
 use crate::generate::TRANSFERS_CSV;
-use crate::transfers_file::read_lines;
+use crate::transfers_file::{Line, read_lines};
 use drive::Outcome;
 pub use processes::Programs;
 use processes::{BankProcesses, OptionalParts};
@@ -109,30 +109,14 @@ pub fn run(
     crate::build_runtime()?.block_on(run_demo(options, programs))
 }
 
+/// Starts the bank, runs the transfers while its processes are killed, and checks the balances.
 async fn run_demo(
     options: &DemoOptions,
     programs: Programs,
 ) -> Result<Verdict, Box<dyn std::error::Error>> {
     let started = Instant::now();
-    let file = match &options.file {
-        Some(path) => {
-            std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?
-        }
-        None => TRANSFERS_CSV.to_vec(),
-    };
-    let mut lines = read_lines(&file);
-
-    println!("Diwan demo: a small bank moves money while its processes are killed.");
-    if UNOPTIMISED {
-        println!("This build is unoptimised, so its timings are not representative.");
-        if options.file.is_none() {
-            println!(
-                "It runs {UNOPTIMISED_LINES} of the {} built-in transfers.",
-                lines.len()
-            );
-            lines.truncate(UNOPTIMISED_LINES);
-        }
-    }
+    let mut lines = read_transfers(options)?;
+    print_introduction(options, &mut lines);
 
     let directory = match &options.data {
         Some(directory) => directory.clone(),
@@ -157,7 +141,7 @@ async fn run_demo(
         println!("      Started {}.", bank.describe());
         println!("      The data is in {}.", directory.display());
     }
-    let reader = if has_notices {
+    let notice_consumer = if has_notices {
         Some(notices::NotificationConsumer::start(bank.name_server_addr()).await?)
     } else {
         None
@@ -170,13 +154,13 @@ async fn run_demo(
     drive::write_result(&result_file, &results.outcomes)?;
 
     println!("[3/3] Restarting both account services and checking every balance on disk.");
-    let open = match mode {
+    let open_transactions = match mode {
         Mode::Sagas => None,
         Mode::Tcc => Some(drive::wait_until_settled(&bank).await?),
     };
 
-    let notices = match reader {
-        Some(reader) => Some(reader.wait_and_compare(&results.outcomes).await),
+    let notices = match notice_consumer {
+        Some(notice_consumer) => Some(notice_consumer.wait_and_compare(&results.outcomes).await),
         None => None,
     };
 
@@ -189,25 +173,15 @@ async fn run_demo(
         &results,
         &before,
         &after,
-        (open, notices),
+        (open_transactions, notices),
         started.elapsed(),
         options.file.is_some(),
     );
 
     let passed = report.verdict() == Verdict::Passed;
-    if options.verbose || !passed {
-        print!("{report}");
-    } else if options.file.is_some() {
-        print!("\n{}", report.rejections());
-    }
-    print!(
-        "{}",
-        Summary {
-            report: &report,
-            result_file: &result_file
-        }
-    );
+    print_report(&report, options, &result_file);
 
+    // With `--keep`, the bank keeps running with sample traffic until the user stops it.
     if options.keep {
         let _traffic = showcase::start_showcase(bank.showcase_addresses(has_notices)).await?;
         print!("{}", bank.usage_hints());
@@ -222,6 +196,49 @@ async fn run_demo(
         bank.remove_stores(&directory)?;
     }
     Ok(report.verdict())
+}
+
+/// Reads the user's transfer file, or the built-in one.
+fn read_transfers(options: &DemoOptions) -> Result<Vec<Line>, Box<dyn std::error::Error>> {
+    let file = match &options.file {
+        Some(path) => {
+            std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?
+        }
+        None => TRANSFERS_CSV.to_vec(),
+    };
+    Ok(read_lines(&file))
+}
+
+/// Prints the opening lines. An unoptimised build also shortens the built-in transfers, and says
+/// so.
+fn print_introduction(options: &DemoOptions, lines: &mut Vec<Line>) {
+    println!("Diwan demo: a small bank moves money while its processes are killed.");
+    if UNOPTIMISED {
+        println!("This build is unoptimised, so its timings are not representative.");
+        if options.file.is_none() {
+            println!(
+                "It runs {UNOPTIMISED_LINES} of the {} built-in transfers.",
+                lines.len()
+            );
+            lines.truncate(UNOPTIMISED_LINES);
+        }
+    }
+}
+
+/// Prints the summary. The full report precedes it if it was requested or a check has failed.
+fn print_report(report: &Report, options: &DemoOptions, result_file: &std::path::Path) {
+    if options.verbose || report.verdict() != Verdict::Passed {
+        print!("{report}");
+    } else if options.file.is_some() {
+        print!("\n{}", report.rejections());
+    }
+    print!(
+        "{}",
+        Summary {
+            report,
+            result_file
+        }
+    );
 }
 
 /// Time for which a transfer is retried before it is reported as unknown.

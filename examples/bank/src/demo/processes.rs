@@ -97,6 +97,8 @@ struct AccountProcess {
 }
 
 impl BankProcesses {
+    /// Starts the Diwan nodes, the optional proxy, an account service for each shard, and the
+    /// gateway.
     pub(super) async fn start(
         programs: Programs,
         mode: Mode,
@@ -118,32 +120,9 @@ impl BankProcesses {
         };
 
         limit::publish_initial_limit(node.admin).await?;
-        let registry = node.registry.to_string();
+        let mesh_addr = mesh.as_ref().map(|(_, addr)| *addr);
+        let mut arguments = gateway_arguments(node, mode, parts, mesh_addr);
         let mut accounts = Vec::new();
-        let work = node.work.to_string();
-
-        let option = match mode {
-            Mode::Sagas => "--sagas",
-            Mode::Tcc => "--coordinator",
-        };
-        let mut arguments = [
-            "gateway",
-            "--lifeline",
-            "--registry",
-            &registry,
-            option,
-            &work,
-        ]
-        .map(str::to_owned)
-        .to_vec();
-        arguments.extend(["--config".to_owned(), node.config.to_string()]);
-        arguments.extend(["--guard".to_owned(), node.guard.to_string()]);
-        if parts.notices {
-            arguments.extend(["--notices".to_owned(), node.names.to_string()]);
-        }
-        if let Some((_, addr)) = &mesh {
-            arguments.extend(["--mesh".to_owned(), addr.to_string()]);
-        }
 
         for (from, to) in SHARDS {
             let shard = Shard::new(from, to);
@@ -403,6 +382,42 @@ async fn start_nodes(
     Ok(nodes)
 }
 
+/// Returns the gateway's command line, without its account shards.
+fn gateway_arguments(
+    node: &Node,
+    mode: Mode,
+    parts: OptionalParts,
+    mesh: Option<SocketAddr>,
+) -> Vec<String> {
+    let registry = node.registry.to_string();
+    let work = node.work.to_string();
+
+    let option = match mode {
+        Mode::Sagas => "--sagas",
+        Mode::Tcc => "--coordinator",
+    };
+    let mut arguments = [
+        "gateway",
+        "--lifeline",
+        "--registry",
+        &registry,
+        option,
+        &work,
+    ]
+    .map(str::to_owned)
+    .to_vec();
+    arguments.extend(["--config".to_owned(), node.config.to_string()]);
+    arguments.extend(["--guard".to_owned(), node.guard.to_string()]);
+    if parts.notices {
+        arguments.extend(["--notices".to_owned(), node.names.to_string()]);
+    }
+    if let Some(addr) = mesh {
+        arguments.extend(["--mesh".to_owned(), addr.to_string()]);
+    }
+    arguments
+}
+
+/// Writes the configuration of one Diwan node next to its `data` directory, and starts the node.
 fn start_node(
     program: &[String],
     (mode, parts): (Mode, OptionalParts),
@@ -431,6 +446,7 @@ fn start_node(
         _,
     ] = *addresses;
 
+    // With a proxy, sagas call the account services through it.
     let services = SHARDS.map(|(from, to)| {
         let name = format!(
             "com.diwan.bank.Accounts:1.0:{}",
@@ -441,6 +457,7 @@ fn start_node(
         })
     });
 
+    // The role that runs the transfers gets the `work` address.
     let (coordinator, sagas) = if mode == Mode::Tcc {
         (work, spare)
     } else {
@@ -461,6 +478,7 @@ fn start_node(
         }
     };
 
+    // A single node needs no list of peers.
     let peers = match peers {
         [_] => String::new(),
         peers => format!("peers = [{}]\n", peers.join(", ")),

@@ -51,6 +51,7 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Summarizes a run, and compares the books before and after it with the transfers' outcomes.
     pub(super) fn new(
         lines: &[Line],
         results: &RunResults,
@@ -61,6 +62,7 @@ impl Report {
         is_user_file: bool,
     ) -> Self {
         let outcomes = &results.outcomes;
+        // For each kind of rejection: its count, and the first line that it occurred in.
         let mut rejected: BTreeMap<String, (usize, usize)> = BTreeMap::new();
         let mut rejected_lines = Vec::new();
         for LineOutcome {
@@ -76,10 +78,10 @@ impl Report {
             }
         }
 
-        let count = |wanted: &str| {
+        let count = |outcome_name: &str| {
             outcomes
                 .iter()
-                .filter(|line| line.outcome.column_value() == wanted)
+                .filter(|line| line.outcome.column_value() == outcome_name)
                 .count()
         };
         let mut latencies: Vec<Duration> = outcomes
@@ -164,6 +166,7 @@ impl Report {
             conditions.push((holds, text));
         }
 
+        // The remaining checks depend on the content of the built-in transfers.
         if self.is_user_file {
             let unknown = format!("{} transfers have an unknown outcome", self.unknown);
             conditions.push((self.unknown == 0, unknown));
@@ -178,14 +181,14 @@ impl Report {
         }
 
         let share = (self.done * 100).checked_div(self.valid).unwrap_or(100);
-        let enough =
+        let share_text =
             format!("{share}% of the valid transfers completed (minimum {DONE_PERCENT_MIN}%)");
-        conditions.push((share >= DONE_PERCENT_MIN, enough));
+        conditions.push((share >= DONE_PERCENT_MIN, share_text));
 
-        for (what, outage) in [("service", self.service), ("node", self.node)] {
+        for (process_name, outage) in [("service", self.service), ("node", self.node)] {
             let count = outage.in_flight_count;
             let in_flight_text =
-                format!("{count} transfers were in flight when the {what} was killed");
+                format!("{count} transfers were in flight when the {process_name} was killed");
             conditions.push((count > 0, in_flight_text));
         }
         conditions

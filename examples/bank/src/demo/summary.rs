@@ -35,6 +35,7 @@ impl fmt::Display for Summary<'_> {
         let killed = killed
             .iter()
             .filter(|(outage, _)| !outage.downtime.is_zero());
+        // Only the first line has the label.
         for (label, (outage, name)) in ["Killed", ""].iter().zip(killed) {
             writeln!(
                 f,

@@ -52,21 +52,23 @@ pub(super) fn find_differences(
     after: &Books,
 ) -> Vec<String> {
     let mut problems = Vec::new();
-    let mut expected: BTreeMap<&str, i64> = before
+    let mut expected_balances: BTreeMap<&str, i64> = before
         .accounts
         .iter()
         .map(|(name, account)| (name.as_str(), account.balance_cents))
         .collect();
 
     // Transfers of an earlier run on the same stores are in both books.
-    let mut sides: BTreeMap<(&str, bool), (&str, i64)> = BTreeMap::new();
+    let mut expected_entries: BTreeMap<(&str, bool), (&str, i64)> = BTreeMap::new();
     for entry in &before.entries {
-        sides.insert(
+        expected_entries.insert(
             (&entry.transfer, entry.debit),
             (&entry.account, entry.cents),
         );
     }
 
+    // Replay the completed transfers. Each has a debit entry (`true`) and a credit entry (`false`).
+    // A transfer whose ID is repeated moves money only once.
     for LineOutcome {
         transfer,
         outcome,
@@ -77,13 +79,13 @@ pub(super) fn find_differences(
         match (transfer, outcome) {
             (Some(transfer), Outcome::Done) => {
                 let cents = transfer.amount.0;
-                let new = sides
+                let is_new = expected_entries
                     .insert((&transfer.id, true), (&transfer.from, cents))
                     .is_none();
-                sides.insert((&transfer.id, false), (&transfer.to, cents));
-                if new {
-                    *expected.entry(&transfer.from).or_default() -= cents;
-                    *expected.entry(&transfer.to).or_default() += cents;
+                expected_entries.insert((&transfer.id, false), (&transfer.to, cents));
+                if is_new {
+                    *expected_balances.entry(&transfer.from).or_default() -= cents;
+                    *expected_balances.entry(&transfer.to).or_default() += cents;
                 }
             }
             (_, Outcome::Unknown(reason)) => {
@@ -93,8 +95,22 @@ pub(super) fn find_differences(
         }
     }
 
+    compare_balances(&expected_balances, after, &mut problems);
+    compare_entries(expected_entries, after, &mut problems);
+    problems
+}
+
+/// Reports each account whose balance is not the expected one, or that still has money on hold.
+fn compare_balances(
+    expected_balances: &BTreeMap<&str, i64>,
+    after: &Books,
+    problems: &mut Vec<String>,
+) {
     for (name, account) in &after.accounts {
-        let expected_cents = expected.get(name.as_str()).copied().unwrap_or_default();
+        let expected_cents = expected_balances
+            .get(name.as_str())
+            .copied()
+            .unwrap_or_default();
         if account.balance_cents != expected_cents {
             problems.push(format!(
                 "account {name} has {} cents, should have {expected_cents}",
@@ -109,16 +125,24 @@ pub(super) fn find_differences(
         }
     }
 
-    if after.accounts.len() != expected.len() {
+    if after.accounts.len() != expected_balances.len() {
         problems.push(format!(
             "{} accounts, should be {}",
             after.accounts.len(),
-            expected.len()
+            expected_balances.len()
         ));
     }
+}
 
+/// Reports each entry that is wrong, unexpected or missing. `expected_entries` has the account and
+/// the amount for each transfer ID and side.
+fn compare_entries<'a>(
+    mut expected_entries: BTreeMap<(&'a str, bool), (&'a str, i64)>,
+    after: &'a Books,
+    problems: &mut Vec<String>,
+) {
     for entry in &after.entries {
-        match sides.remove(&(entry.transfer.as_str(), entry.debit)) {
+        match expected_entries.remove(&(entry.transfer.as_str(), entry.debit)) {
             Some(side) if side == (entry.account.as_str(), entry.cents) => {}
             Some(_) => problems.push(format!(
                 "transfer {} was booked with a different account or amount",
@@ -131,13 +155,12 @@ pub(super) fn find_differences(
         }
     }
 
-    for (transfer, debit) in sides.keys() {
+    for (transfer, debit) in expected_entries.keys() {
         let side = if *debit { "debit" } else { "credit" };
         problems.push(format!(
             "transfer {transfer} is done but its {side} is missing"
         ));
     }
-    problems
 }
 
 #[cfg(test)]
@@ -203,6 +226,9 @@ mod tests {
         );
         assert_eq!(find_differences(&rejected, &before, &before), [""; 0]);
 
+        // Each case has the outcomes, the final books and the number of problems. In order: a
+        // missing credit, a lost transfer, a duplicate, a booked rejection, a wrong amount, and an
+        // unknown outcome.
         let cases: [(&[LineOutcome], Books, usize); 6] = [
             (&done, books_with([95, 100], &[DEBIT]), 2),
             (&done, books_with([100, 100], &[]), 4),
@@ -228,6 +254,7 @@ mod tests {
             assert_eq!(problems.len(), *count, "case {index}: {problems:#?}");
         }
 
+        // Money that is still on hold is also a problem.
         let mut held = before.clone();
         if let Some(account) = held.accounts.get_mut("A0000") {
             account.held_cents = 1;

@@ -54,7 +54,18 @@ impl FollowerState {
 }
 
 impl Log {
+    /// Sends the requests that are due for following the log: a poll of its head, a read of new
+    /// data, and an attempt to take it over.
     pub(super) fn drive_following(&mut self) {
+        self.poll_head_if_needed();
+        if self.has_unread_blocks() {
+            self.request_unread_data();
+        }
+        self.take_over_if_due();
+    }
+
+    /// Polls the log's head periodically, and whenever something is waiting for its current state.
+    fn poll_head_if_needed(&mut self) {
         let is_poll_due =
             self.follower.must_poll || self.now >= self.follower.next_poll_at(self.config.poll);
         let is_takeover_unresolved = matches!(
@@ -65,10 +76,11 @@ impl Log {
             }
         );
 
-        if (is_poll_due
+        let needs_poll = is_poll_due
             || is_takeover_unresolved
             || self.needs_log_end()
-            || self.reads.has_waiting_reads())
+            || self.reads.has_waiting_reads();
+        if needs_poll
             && self
                 .send_request(RequestKind::Look, |_| Request::Look)
                 .is_some()
@@ -78,32 +90,37 @@ impl Log {
             self.follower.next_block_at_last_poll = self.position.next;
             self.reads.mark_poll_sent();
         }
+    }
 
-        if self.has_unread_blocks() {
-            match &self.follower.restore {
-                Some(restore) => {
-                    let snapshot = restore.snapshot.id;
-                    let piece = restore.chunks.len();
-                    let piece = u32::try_from(piece).unwrap_or(u32::MAX);
-                    self.send_request(RequestKind::GetPiece, |_| Request::GetPiece {
-                        snapshot,
-                        piece,
-                    });
-                }
-                None if self.follower.gap_poll_id.is_none() => {
-                    let from = self.position.next;
-                    let bytes_max = READ_BYTES;
-                    if self
-                        .send_request(RequestKind::Tail, |_| Request::Read { from, bytes_max })
-                        .is_some()
-                    {
-                        self.follower.read_from = from;
-                    }
-                }
-                None => {}
+    /// Requests the next chunk of the snapshot that is being restored, or else the next blocks.
+    fn request_unread_data(&mut self) {
+        match &self.follower.restore {
+            Some(restore) => {
+                let snapshot = restore.snapshot.id;
+                let piece = restore.chunks.len();
+                let piece = u32::try_from(piece).unwrap_or(u32::MAX);
+                self.send_request(RequestKind::GetPiece, |_| Request::GetPiece {
+                    snapshot,
+                    piece,
+                });
             }
+            None if self.follower.gap_poll_id.is_none() => {
+                let from = self.position.next;
+                let bytes_max = READ_BYTES;
+                if self
+                    .send_request(RequestKind::Tail, |_| Request::Read { from, bytes_max })
+                    .is_some()
+                {
+                    self.follower.read_from = from;
+                }
+            }
+            // A block is missing, so wait for the poll that shows the snapshot which replaces it.
+            None => {}
         }
+    }
 
+    /// Requests ownership of the log once the takeover time has come.
+    fn take_over_if_due(&mut self) {
         if self
             .takeover_time()
             .is_some_and(|takeover_at| self.now >= takeover_at)
@@ -112,6 +129,8 @@ impl Log {
         {
             let seen = head.seen;
             self.takeover_paused_until = None;
+
+            // The nonce lets this node recognize its own record if the response is lost.
             let nonce = self.random_nonce().max(Owner::COPYING_NONCE + 1);
             let owner = Owner {
                 nonce,
@@ -157,39 +176,47 @@ impl Log {
         Some((self.head_changed_at + delay).max(self.takeover_paused_until.unwrap_or_default()))
     }
 
+    /// Processes the response to a poll. The head shows the log's owner, its latest snapshot and
+    /// the number of its next block.
     pub(super) fn handle_head(&mut self, request_id: u64, head: Head) {
-        if self.head.as_ref().map(|head| head.seen) != Some(head.seen) {
+        // Any change shows that the owner is active, which postpones a takeover.
+        let seen = head.seen;
+        if self.head.as_ref().map(|previous| previous.seen) != Some(seen) {
             self.head_changed_at = self.now;
         }
 
-        let seen = head.seen;
         if let Err(error) = self.parse_head_records(&head) {
             return self.fail(error.into());
         }
-        if self
-            .owner
-            .as_ref()
-            .is_some_and(|owner| owner.nonce == Owner::COPYING_NONCE)
-        {
+        // The log is still being copied into this store, so its content is incomplete.
+        if self.owner_nonce() == Some(Owner::COPYING_NONCE) {
             return self.fail(LogError::HalfCopied);
         }
 
         self.head = Some(head);
+
+        // The store has lost data if it ends before the blocks that this node had applied when it
+        // sent the poll. Blocks applied since then may be newer than the response.
         let next = seen.next;
         let applied = self.follower.next_block_at_last_poll;
         if next < applied {
             return self.fail(LogError::Rewound { next, applied });
         }
 
-        match &self.role {
+        match self.role {
+            // The outcome of this node's `Take` is unknown. A poll that was sent after it shows
+            // whether it succeeded.
             Role::Taking {
                 nonce,
-                resolve_after_request: Some(after),
+                resolve_after_request: Some(take_request_id),
                 ..
-            } if request_id > *after => match self.owner.as_ref().map(|owner| owner.nonce) {
-                Some(owner) if owner == *nonce => self.handle_takeover(seen.term),
-                _ => self.role = Role::Following,
-            },
+            } if request_id > take_request_id => {
+                if self.owner_nonce() == Some(nonce) {
+                    self.handle_takeover(seen.term);
+                } else {
+                    self.role = Role::Following;
+                }
+            }
             Role::Leading(_) => self.handle_head_as_leader(request_id, seen),
             Role::Taking { .. } | Role::Following => {}
         }
@@ -197,6 +224,11 @@ impl Log {
         self.report_leader_change();
         self.start_restore_if_needed(request_id, next);
         self.confirm_reads(next);
+    }
+
+    /// Returns the nonce in the latest owner record, which identifies one `Take` request.
+    fn owner_nonce(&self) -> Option<u64> {
+        self.owner.as_ref().map(|owner| owner.nonce)
     }
 
     fn parse_head_records(&mut self, head: &Head) -> Result<(), RecordError> {
@@ -244,17 +276,24 @@ impl Log {
     }
 
     /// Starts restoring a snapshot if this node is empty or needs blocks that have been deleted.
-    fn start_restore_if_needed(&mut self, id: u64, next: u64) {
+    /// `request_id` identifies the poll that has reported `next` as the end of the log.
+    fn start_restore_if_needed(&mut self, request_id: u64, next: u64) {
         let applied = self.position.next;
         let newer_snapshot = self
             .latest_snapshot
             .filter(|snapshot| snapshot.position.next > applied);
-        let needs_snapshot = applied == 0 || self.follower.gap_poll_id.is_some_and(|gap| id >= gap);
+        // Only a poll that was sent after a block was found missing can show its replacement.
+        let is_gap_poll = self
+            .follower
+            .gap_poll_id
+            .is_some_and(|gap_poll_id| request_id >= gap_poll_id);
+        let needs_snapshot = applied == 0 || is_gap_poll;
         if !needs_snapshot || next <= applied || self.follower.restore.is_some() {
             return;
         }
 
         let is_block_missing = self.follower.gap_poll_id.take().is_some();
+        // Reject a snapshot record that is too large or implausible before downloading anything.
         match newer_snapshot {
             Some(snapshot) if snapshot.bytes > self.config.snapshot_bytes_max => {
                 let reason = format!(
@@ -290,11 +329,14 @@ impl Log {
                 number: applied,
                 next,
             }),
+            // An empty node can read the log from its first block.
             None => {}
         }
     }
 
-    pub(super) fn chunk(&mut self, chunk: Option<Bytes>) {
+    /// Adds a downloaded chunk to the snapshot that is being restored. After the last chunk, it
+    /// verifies the checksum and passes the snapshot to the state machine.
+    pub(super) fn handle_chunk(&mut self, chunk: Option<Bytes>) {
         let Some(restore) = &mut self.follower.restore else {
             return;
         };

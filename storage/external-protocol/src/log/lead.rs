@@ -202,6 +202,8 @@ impl Log {
         self.owned_term() == 0
     }
 
+    /// Advances the owner's stage, and sends its next requests: one for the block in flight, and a
+    /// beat or the resignation.
     pub(super) fn drive_leading(&mut self) {
         let now = self.now;
         let lease = self.config.lease;
@@ -216,6 +218,8 @@ impl Log {
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
+        // A new owner starts serving once it has applied all earlier blocks. A deposed one steps
+        // down once the outcome of its last append is known.
         match lead.stage {
             LeaderStage::Arriving(Some(end)) if applied >= end => {
                 lead.stage = LeaderStage::Serving;
@@ -230,6 +234,7 @@ impl Log {
             _ => {}
         }
 
+        // Only one block is in flight at a time. None is started while the store is full.
         let Role::Leading(lead) = &mut self.role else {
             return;
         };
@@ -487,6 +492,8 @@ impl Log {
     }
 }
 
+/// Moves as many queued commands as fit into the block that follows `position`. Returns `None` if
+/// there are none.
 fn build_next_block(
     lead: &mut LeaderState,
     position: &crate::record::Position,

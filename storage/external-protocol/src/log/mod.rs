@@ -301,8 +301,8 @@ struct Backoff {
 #[derive(Debug)]
 enum Role {
     Following,
-    /// This node has sent a `Take` request at time `asked`. `looking` is set if the outcome is
-    /// unknown; a poll sent after that request ID resolves it.
+    /// This node has sent a `Take` request at `requested_at`. `resolve_after_request` is set if the
+    /// outcome is unknown; a poll sent after that request ID resolves it.
     Taking {
         nonce: u64,
         requested_at: Duration,
@@ -437,7 +437,7 @@ impl Log {
                 self.follower.must_poll = true;
             }
             (RequestKind::Tail, Reply::Blocks(blocks)) => self.handle_blocks(&blocks),
-            (RequestKind::GetPiece, Reply::Piece(piece)) => self.chunk(piece),
+            (RequestKind::GetPiece, Reply::Piece(piece)) => self.handle_chunk(piece),
             (RequestKind::Resign, Reply::Done | Reply::Refused) if is_same_term => {
                 self.handle_resignation()
             }

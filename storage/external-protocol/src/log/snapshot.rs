@@ -74,6 +74,8 @@ impl Log {
         }
     }
 
+    /// Advances the leader's snapshot upload by one step: serialize the state, store its chunks,
+    /// seal it, and delete what it replaces.
     pub(super) fn drive_snapshot(&mut self) {
         let Role::Leading(lead) = &self.role else {
             return;
@@ -84,9 +86,9 @@ impl Log {
 
         match &mut self.upload {
             None => {
-                let latest_snapshot_bytes = self
-                    .latest_snapshot
-                    .map_or(0, |latest_snapshot_bytes| latest_snapshot_bytes.bytes);
+                // Wait until the log has grown by at least the size of the last snapshot.
+                let latest_snapshot_bytes =
+                    self.latest_snapshot.map_or(0, |snapshot| snapshot.bytes);
                 if self.bytes_since_snapshot
                     >= self.config.snapshot_log_bytes.max(latest_snapshot_bytes)
                 {
@@ -109,6 +111,7 @@ impl Log {
                         data,
                     });
                 }
+                // All chunks are stored.
                 None => {
                     let head = self.head.as_ref();
                     self.upload = Some(UploadStage::Sealing {
@@ -124,6 +127,7 @@ impl Log {
                 over,
                 after,
             }) => match after {
+                // The outcome of the seal is unknown, and a poll will show it.
                 Some(_) => self.follower.must_poll = true,
                 None => {
                     let snapshot = snapshot.to_string();

@@ -46,6 +46,7 @@ pub async fn copy_to_engine(
         return Err(CopyError::Exists);
     }
 
+    // The copying nonce marks the log as incomplete until the resignation at the end.
     let destination_head = read_head(destination, log).await?;
     let mut writer = BlockWriter {
         destination,
@@ -115,6 +116,8 @@ pub async fn copy_to_node(
     Ok(copied)
 }
 
+/// Copies a log from a store into the data directory of a stopped node, which becomes its only
+/// member.
 async fn copy_log_to_node(
     source: &Client,
     log: &str,
@@ -133,18 +136,18 @@ async fn copy_log_to_node(
         configuration: members.clone(),
     };
 
-    let mut state = match snapshot {
+    let mut snapshot_writer = match snapshot {
         Some(_) => Some(local_node.snapshot(log, meta)?),
         None => None,
     };
     local_node.begin_log(log, head.seen.term, after)?;
-    let mut last = after.index;
+    let mut last_index = after.index;
 
     read_and_verify_log(source, log, head, |part| {
         match part {
             LogPart::State(piece) => {
-                if let Some(state) = &mut state {
-                    state.write_all(piece)?;
+                if let Some(snapshot_writer) = &mut snapshot_writer {
+                    snapshot_writer.write_all(piece)?;
                 }
             }
             LogPart::Block(block, _) => {
@@ -154,6 +157,7 @@ async fn copy_log_to_node(
                         term: block.term,
                         index,
                     },
+                    // An empty command stands for an internal Raft entry.
                     payload: if command.is_empty() {
                         Payload::NoOp
                     } else {
@@ -161,24 +165,25 @@ async fn copy_log_to_node(
                     },
                 });
                 local_node.append(log, entries.collect())?;
-                last = block.last();
+                last_index = block.last();
             }
         }
         Ok(())
     })
     .await?;
 
+    // The store has no membership, so end the log with one.
     let configuration_entry = Entry {
         id: LogId {
             term: head.seen.term,
-            index: last + 1,
+            index: last_index + 1,
         },
         payload: Payload::Configuration(Arc::new(members)),
     };
     local_node.append(log, vec![configuration_entry])?;
     // Finishing the snapshot last is safe: a log without its snapshot is rejected, and the
     // directory is still marked as incomplete.
-    state.map_or(Ok(()), |state| Ok(state.finish()?))
+    snapshot_writer.map_or(Ok(()), |snapshot_writer| Ok(snapshot_writer.finish()?))
 }
 
 /// Returns the most up-to-date copy of the log, which contains all committed entries, and the
@@ -245,6 +250,7 @@ struct BlockWriter<'a> {
 }
 
 impl BlockWriter<'_> {
+    /// Stores `state` in chunks and seals it as the log's first snapshot, in place of block 0.
     async fn write_snapshot(
         &mut self,
         meta: &SnapshotMeta,

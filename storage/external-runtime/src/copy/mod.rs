@@ -106,23 +106,7 @@ pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Co
     let term = take_ownership(destination, log, &destination_head, Owner::COPYING_NONCE).await?;
 
     if let Some(snapshot) = snapshot {
-        for piece in 0..snapshot.pieces {
-            let data = read_snapshot_chunk(source, log, &snapshot, piece).await?;
-            let put = Request::PutPiece {
-                term,
-                snapshot: snapshot.id,
-                piece,
-                data,
-            };
-            execute_write(destination, log, put).await?;
-        }
-
-        let seal = Request::Seal {
-            term,
-            over: None,
-            snapshot: snapshot.to_string(),
-        };
-        execute_write(destination, log, seal).await?;
+        copy_snapshot(source, destination, log, term, &snapshot).await?;
     }
 
     let mut number = first_block;
@@ -138,6 +122,7 @@ pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Co
         }
     }
 
+    // Read both logs back to verify the copy.
     let source_summary = compute_digest(source, log).await?;
     let copy_summary = compute_digest(destination, log).await?;
     if source_summary.digest != copy_summary.digest {
@@ -150,6 +135,33 @@ pub async fn copy(source: &Client, destination: &Client, log: &str) -> Result<Co
     resign_ownership(destination, log, term).await?;
     resign_ownership(source, log, head.seen.term).await?;
     Ok(copy_summary)
+}
+
+/// Copies the chunks of a snapshot and seals it. `term` is the caller's term in `destination`.
+async fn copy_snapshot(
+    source: &Client,
+    destination: &Client,
+    log: &str,
+    term: u64,
+    snapshot: &Snapshot,
+) -> Result<(), CopyError> {
+    for piece in 0..snapshot.pieces {
+        let data = read_snapshot_chunk(source, log, snapshot, piece).await?;
+        let put = Request::PutPiece {
+            term,
+            snapshot: snapshot.id,
+            piece,
+            data,
+        };
+        execute_write(destination, log, put).await?;
+    }
+
+    let seal = Request::Seal {
+        term,
+        over: None,
+        snapshot: snapshot.to_string(),
+    };
+    execute_write(destination, log, seal).await
 }
 
 fn parse_snapshot_record(head: &Head) -> Result<Option<Snapshot>, CopyError> {

@@ -99,27 +99,30 @@ impl Etcd {
     /// log was created.
     pub(crate) async fn open(&self, log: &str, origin: LogOrigin) -> Result<bool, Failure> {
         let keys = self.keys(log);
-        let format = keys.key("format");
-        let text = match origin.term {
+        let format_key = keys.key("format");
+        // Terms are derived from etcd's revisions. A copied log records the term at which it
+        // starts, which is added to them, so that its terms keep increasing.
+        let new_format = match origin.term {
             0 => FORMAT.to_owned(),
             term => format!("{FORMAT} base={term}"),
         };
 
+        // A create revision of 0 means that the key does not exist.
         let txn = TxnRequest {
-            compare: vec![Compare::created_at(format.clone(), 0)],
+            compare: vec![Compare::created_at(format_key.clone(), 0)],
             success: vec![
-                RequestOp::put(format.clone(), text.clone()),
+                RequestOp::put(format_key.clone(), new_format.clone()),
                 RequestOp::put(keys.key("head"), origin.next.to_string()),
             ],
         };
         let is_new = self.transport.txn(txn).await?.succeeded;
 
         let stored_format = if is_new {
-            text
+            new_format
         } else {
-            let stored_format = self.get_key(format).await?;
-            stored_format.map_or(String::new(), |stored_format| {
-                String::from_utf8_lossy(&stored_format.value).into_owned()
+            let entry = self.get_key(format_key).await?;
+            entry.map_or(String::new(), |entry| {
+                String::from_utf8_lossy(&entry.value).into_owned()
             })
         };
 
@@ -148,6 +151,8 @@ impl Etcd {
         Ok(format.is_some())
     }
 
+    /// Executes one request of the store protocol. Each write is a transaction that also checks the
+    /// caller's term.
     pub(crate) async fn call(&self, log: &str, request: Request) -> Result<Reply, Failure> {
         let keys = self.keys(log);
         match request {
@@ -165,6 +170,7 @@ impl Etcd {
                 self.write_as_owner(&keys, term, vec![], vec![owner, head])
                     .await
             }
+
             Request::Append {
                 term,
                 number,
@@ -184,6 +190,7 @@ impl Etcd {
                 self.write_as_owner(&keys, term, preconditions, changes)
                     .await
             }
+
             Request::Read { from, bytes_max } => self.read_blocks(&keys, from, bytes_max).await,
             Request::PutPiece {
                 term,
@@ -208,6 +215,7 @@ impl Etcd {
                 self.write_as_owner(&keys, term, vec![preconditions], vec![put])
                     .await
             }
+
             Request::GetPiece { snapshot, piece } => {
                 let entry = self.get_key(keys.piece(snapshot, piece)).await?;
                 Ok(Reply::Piece(entry.map(|entry| entry.value)))
@@ -284,6 +292,7 @@ impl Etcd {
         Ok(range_responses(response))
     }
 
+    /// Reads the log's owner, next block number and snapshot record in one transaction.
     async fn read_head(&self, keys: &LogKeys) -> Result<Reply, Failure> {
         let names = ["owner", "head", "snapshot"];
         let ranges = names.map(|name| RequestOp::range(keys.key(name)));
@@ -299,6 +308,7 @@ impl Etcd {
         let next = next.ok_or_else(|| foreign_data("head is not a number"))?;
         let value_text = |entry: KeyValue| as_utf8(&entry.value).map(str::to_owned);
 
+        // Without an owner, the revision of `head` serves as the beat.
         let (term, beat) = match &owner {
             Some(owner) => (
                 keys.revision_to_term(owner.create_revision),
@@ -341,10 +351,11 @@ impl Etcd {
             Compare::created_at(key.clone(), 0),
             keys.require_next_block(seen.next),
         ];
+        // Term 0 means that the log had no owner, so there is nothing to delete first.
         match seen.term {
             0 => preconditions.push(Compare::modified_at(keys.key("head"), beat)),
             term => {
-                let preconditions = vec![
+                let is_unchanged = vec![
                     Compare::modified_at(key.clone(), beat),
                     keys.require_next_block(seen.next),
                 ];
@@ -352,11 +363,10 @@ impl Etcd {
                 // owner. etcd would allow the deletion alone, but not the creation of a new owner.
                 let head = RequestOp::touch(keys.key("head"));
                 let release_ops = vec![RequestOp::delete(key.clone(), vec![]), head];
-                if self
-                    .write_as_owner(keys, term, preconditions, release_ops)
-                    .await?
-                    == Reply::Refused
-                {
+                let released = self
+                    .write_as_owner(keys, term, is_unchanged, release_ops)
+                    .await?;
+                if released == Reply::Refused {
                     return Ok(Reply::Refused);
                 }
             }
@@ -383,6 +393,8 @@ impl Etcd {
         }
     }
 
+    /// Reads consecutive blocks starting at `from`, up to `bytes_max` bytes. The first block is
+    /// returned even if it is larger.
     async fn read_blocks(
         &self,
         keys: &LogKeys,
@@ -402,19 +414,19 @@ impl Etcd {
                 limit,
                 ..RangeRequest::default()
             };
-            let found = self.transport.range(range).await?;
-            for found in found.kvs {
-                bytes += found.value.len();
-                largest = largest.max(found.value.len());
+            let response = self.transport.range(range).await?;
+            for entry in response.kvs {
+                bytes += entry.value.len();
+                largest = largest.max(entry.value.len());
                 let fits = blocks.is_empty() || bytes <= bytes_max;
-                if found.key != keys.block(next) || !fits {
+                if entry.key != keys.block(next) || !fits {
                     return Ok(Reply::Blocks(blocks));
                 }
-                blocks.push(found.value);
+                blocks.push(entry.value);
                 next += 1;
             }
 
-            if !found.more || bytes >= bytes_max {
+            if !response.more || bytes >= bytes_max {
                 return Ok(Reply::Blocks(blocks));
             }
             // etcd cannot limit a response by size. Estimate the next limit from the largest block
@@ -424,6 +436,8 @@ impl Etcd {
         }
     }
 
+    /// Deletes a bounded number of blocks before `below`, and of chunks of snapshots before `keep`.
+    /// The reply shows whether more remain.
     async fn delete_obsolete_keys(
         &self,
         keys: &LogKeys,
@@ -440,12 +454,13 @@ impl Etcd {
             }))
         };
 
-        let first = keys.block(0);
+        // List the oldest block and the first obsolete chunks, to bound the ranges to delete.
+        let first_block_key = keys.block(0);
         let first_chunk_key = keys.piece(0, 0);
         let end = keys.block(below);
         let chunks_end_key = keys.piece(keep, 0);
         let listings = self.get_ranges(vec![
-            list(first.clone(), end.clone(), 1),
+            list(first_block_key.clone(), end.clone(), 1),
             list(first_chunk_key.clone(), chunks_end_key, CLEAN_CHUNKS_MAX),
         ]);
         let mut listings = listings.await?.into_iter();
@@ -461,13 +476,14 @@ impl Etcd {
         if let Some(oldest) = oldest {
             let until = below.min(oldest.saturating_add(CLEAN_BLOCKS_MAX));
             more |= until < below;
-            changes.push(RequestOp::delete(first, keys.block(until)));
+            changes.push(RequestOp::delete(first_block_key, keys.block(until)));
         }
 
         if let Some(pieces) = pieces
             && let Some(last) = pieces.kvs.last()
         {
             more |= pieces.more;
+            // The end of a range is exclusive, so use the smallest key after the last one.
             let end = [&last.key[..], b"\0"].concat();
             changes.push(RequestOp::delete(first_chunk_key, end));
         }

@@ -105,6 +105,11 @@ const OPEN: Sql = Sql(
     "INSERT INTO $SCHEMA.head (log, term, beat, next) VALUES ($1, $2::bigint, 0, $3::bigint) ON CONFLICT (log) DO NOTHING",
 );
 
+/// Converts a number to PostgreSQL's `bigint`. A larger number cannot match any stored row.
+fn to_i64(number: u64) -> Option<i64> {
+    i64::try_from(number).ok()
+}
+
 impl Postgres {
     pub(crate) async fn connect(
         address: &PostgresAddress,
@@ -146,33 +151,12 @@ impl Postgres {
         Ok(!rows.is_empty())
     }
 
+    /// Executes one request of the store protocol, as a single SQL statement.
     pub(crate) async fn call(&self, log: &str, request: Request) -> Result<Reply, Failure> {
         let to_i64 = |number: u64| i64::try_from(number).ok();
         match request {
-            Request::Look => {
-                let rows = self.query_on_read_session(&READ_HEAD, &[&log]).await?;
-                let row = rows.first().ok_or_else(|| {
-                    let schema = &self.dialer.schema;
-                    Failure::Foreign(format!("log {log} no longer exists in schema {schema}"))
-                })?;
-                decode_head(row).map(Reply::Head)
-            }
-
-            Request::Take { seen, owner } => {
-                let seen = (to_i64(seen.term), to_i64(seen.beat), to_i64(seen.next));
-                let (Some(term), Some(beat), Some(next)) = seen else {
-                    return Ok(Reply::Refused);
-                };
-
-                let rows = self
-                    .query_on_write_session(&TAKE, &[&log, &term, &beat, &next, &owner])
-                    .await?;
-                let Some(row) = rows.first() else {
-                    return Ok(Reply::Refused);
-                };
-                let term = decode_u64_column(row, 0)?;
-                Ok(Reply::Taken { term })
-            }
+            Request::Look => self.read_head(log).await,
+            Request::Take { seen, owner } => self.take_over(log, seen, &owner).await,
 
             Request::Beat { term } => match to_i64(term) {
                 Some(term) => self
@@ -194,58 +178,14 @@ impl Postgres {
                 term,
                 number,
                 block,
-            } => {
-                let (Some(term), Some(number)) = (to_i64(term), to_i64(number)) else {
-                    return Ok(Reply::Refused);
-                };
-
-                let block: &[u8] = &block;
-                let appended = self
-                    .execute(&APPEND, &[&log, &term, &number, &block])
-                    .await?;
-
-                if appended > 0 {
-                    self.notify_change(log);
-                }
-                Ok(reply_for_row_count(appended))
-            }
-
-            Request::Read { from, bytes_max } => {
-                let Some(first) = to_i64(from) else {
-                    return Ok(Reply::Blocks(vec![]));
-                };
-
-                let bytes = i64::try_from(bytes_max).unwrap_or(i64::MAX);
-                let rows = self
-                    .query_on_read_session(&READ, &[&log, &first, &bytes, &READ_BLOCKS_MAX])
-                    .await?;
-
-                let mut blocks = Vec::new();
-                for (expected, row) in (from..).zip(&rows) {
-                    if decode_u64_column(row, 0)? != expected {
-                        break;
-                    }
-                    blocks.push(decode_bytes_column(row, 1)?);
-                }
-                Ok(Reply::Blocks(blocks))
-            }
-
+            } => self.append_block(log, term, number, &block).await,
+            Request::Read { from, bytes_max } => self.read_blocks(log, from, bytes_max).await,
             Request::PutPiece {
                 term,
                 snapshot,
                 piece,
                 data,
-            } => {
-                let (Some(term), Some(snapshot)) = (to_i64(term), to_i64(snapshot)) else {
-                    return Ok(Reply::Refused);
-                };
-
-                let piece: i64 = piece.into();
-                let data: &[u8] = &data;
-                self.execute(&PUT_PIECE, &[&log, &term, &snapshot, &piece, &data])
-                    .await
-                    .map(reply_for_row_count)
-            }
+            } => self.put_chunk(log, term, snapshot, piece, &data).await,
 
             Request::Seal {
                 term,
@@ -259,55 +199,151 @@ impl Postgres {
                 None => Ok(Reply::Refused),
             },
 
-            Request::GetPiece { snapshot, piece } => {
-                let Some(snapshot) = to_i64(snapshot) else {
-                    return Ok(Reply::Piece(None));
-                };
-
-                let piece: i64 = piece.into();
-                let rows = self
-                    .query_on_read_session(&GET_PIECE, &[&log, &snapshot, &piece])
-                    .await?;
-                let piece = rows
-                    .first()
-                    .map(|row| decode_bytes_column(row, 0))
-                    .transpose()?;
-                Ok(Reply::Piece(piece))
-            }
-
+            Request::GetPiece { snapshot, piece } => self.get_chunk(log, snapshot, piece).await,
             Request::Clean { term, keep, below } => {
-                let Some(term) = to_i64(term) else {
-                    return Ok(Reply::Refused);
-                };
-
-                let keep = to_i64(keep).unwrap_or(i64::MAX);
-                let below = to_i64(below).unwrap_or(i64::MAX);
-                let parameters: [&(dyn ToSql + Sync); 6] = [
-                    &log,
-                    &term,
-                    &keep,
-                    &below,
-                    &CLEAN_BLOCKS_MAX,
-                    &CLEAN_CHUNKS_MAX,
-                ];
-                let rows = self.query_on_write_session(&CLEAN, &parameters).await?;
-
-                let Some(row) = rows
-                    .first()
-                    .filter(|row| matches!(row.try_get(0), Ok(AnyInteger(1))))
-                else {
-                    return Ok(Reply::Refused);
-                };
-
-                let limits = [
-                    CLEAN_BLOCKS_MAX.unsigned_abs(),
-                    CLEAN_CHUNKS_MAX.unsigned_abs(),
-                ];
-                let more = decode_u64_column(row, 1)? == limits[0]
-                    || decode_u64_column(row, 2)? == limits[1];
-                Ok(Reply::Cleaned { more })
+                self.delete_obsolete_rows(log, term, keep, below).await
             }
         }
+    }
+
+    async fn read_head(&self, log: &str) -> Result<Reply, Failure> {
+        let rows = self.query_on_read_session(&READ_HEAD, &[&log]).await?;
+        let row = rows.first().ok_or_else(|| {
+            let schema = &self.dialer.schema;
+            Failure::Foreign(format!("log {log} no longer exists in schema {schema}"))
+        })?;
+        decode_head(row).map(Reply::Head)
+    }
+
+    /// Makes `owner` the log's owner in a new term, if the head is still in the state `seen`.
+    async fn take_over(&self, log: &str, seen: Seen, owner: &str) -> Result<Reply, Failure> {
+        let seen = (to_i64(seen.term), to_i64(seen.beat), to_i64(seen.next));
+        let (Some(term), Some(beat), Some(next)) = seen else {
+            return Ok(Reply::Refused);
+        };
+
+        let rows = self
+            .query_on_write_session(&TAKE, &[&log, &term, &beat, &next, &owner])
+            .await?;
+        let Some(row) = rows.first() else {
+            return Ok(Reply::Refused);
+        };
+        let term = decode_u64_column(row, 0)?;
+        Ok(Reply::Taken { term })
+    }
+
+    async fn append_block(
+        &self,
+        log: &str,
+        term: u64,
+        number: u64,
+        block: &[u8],
+    ) -> Result<Reply, Failure> {
+        let (Some(term), Some(number)) = (to_i64(term), to_i64(number)) else {
+            return Ok(Reply::Refused);
+        };
+
+        let appended = self
+            .execute(&APPEND, &[&log, &term, &number, &block])
+            .await?;
+
+        if appended > 0 {
+            self.notify_change(log);
+        }
+        Ok(reply_for_row_count(appended))
+    }
+
+    /// Reads blocks starting at `from`, and stops at the first one that is missing.
+    async fn read_blocks(&self, log: &str, from: u64, bytes_max: usize) -> Result<Reply, Failure> {
+        let Some(first) = to_i64(from) else {
+            return Ok(Reply::Blocks(vec![]));
+        };
+
+        let bytes = i64::try_from(bytes_max).unwrap_or(i64::MAX);
+        let rows = self
+            .query_on_read_session(&READ, &[&log, &first, &bytes, &READ_BLOCKS_MAX])
+            .await?;
+
+        let mut blocks = Vec::new();
+        for (expected, row) in (from..).zip(&rows) {
+            if decode_u64_column(row, 0)? != expected {
+                break;
+            }
+            blocks.push(decode_bytes_column(row, 1)?);
+        }
+        Ok(Reply::Blocks(blocks))
+    }
+
+    async fn put_chunk(
+        &self,
+        log: &str,
+        term: u64,
+        snapshot: u64,
+        piece: u32,
+        data: &[u8],
+    ) -> Result<Reply, Failure> {
+        let (Some(term), Some(snapshot)) = (to_i64(term), to_i64(snapshot)) else {
+            return Ok(Reply::Refused);
+        };
+
+        let piece: i64 = piece.into();
+        self.execute(&PUT_PIECE, &[&log, &term, &snapshot, &piece, &data])
+            .await
+            .map(reply_for_row_count)
+    }
+
+    async fn get_chunk(&self, log: &str, snapshot: u64, piece: u32) -> Result<Reply, Failure> {
+        let Some(snapshot) = to_i64(snapshot) else {
+            return Ok(Reply::Piece(None));
+        };
+
+        let piece: i64 = piece.into();
+        let rows = self
+            .query_on_read_session(&GET_PIECE, &[&log, &snapshot, &piece])
+            .await?;
+        let piece = rows
+            .first()
+            .map(|row| decode_bytes_column(row, 0))
+            .transpose()?;
+        Ok(Reply::Piece(piece))
+    }
+
+    /// Deletes a bounded number of blocks before `below`, and of chunks of snapshots before `keep`.
+    async fn delete_obsolete_rows(
+        &self,
+        log: &str,
+        term: u64,
+        keep: u64,
+        below: u64,
+    ) -> Result<Reply, Failure> {
+        let Some(term) = to_i64(term) else {
+            return Ok(Reply::Refused);
+        };
+
+        let keep = to_i64(keep).unwrap_or(i64::MAX);
+        let below = to_i64(below).unwrap_or(i64::MAX);
+        let parameters: [&(dyn ToSql + Sync); 6] = [
+            &log,
+            &term,
+            &keep,
+            &below,
+            &CLEAN_BLOCKS_MAX,
+            &CLEAN_CHUNKS_MAX,
+        ];
+        let rows = self.query_on_write_session(&CLEAN, &parameters).await?;
+
+        // The row has three counts: 1 if the caller owns the log, and the deleted blocks and
+        // chunks.
+        let Some(row) = rows
+            .first()
+            .filter(|row| matches!(row.try_get(0), Ok(AnyInteger(1))))
+        else {
+            return Ok(Reply::Refused);
+        };
+
+        let more = decode_u64_column(row, 1)? == CLEAN_BLOCKS_MAX.unsigned_abs()
+            || decode_u64_column(row, 2)? == CLEAN_CHUNKS_MAX.unsigned_abs();
+        Ok(Reply::Cleaned { more })
     }
 
     /// Returns a receiver that is notified when the log changes. Notifications may be spurious.

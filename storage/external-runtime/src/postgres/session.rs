@@ -96,6 +96,8 @@ impl Dialer {
         })
     }
 
+    /// Opens a session with synchronous commits. Fails if the server is read-only or does not write
+    /// to disk durably.
     pub(super) async fn dial(&self) -> Result<Session, Failure> {
         let dialed = async {
             let client = self.open_connection(drop).await?;
@@ -111,8 +113,11 @@ impl Dialer {
                 _ => None,
             });
             let setting = |column| row.and_then(|row| row.get(column)).unwrap_or_default();
+            let version = setting(0);
+            let fsync = setting(1);
+            let read_only = setting(2);
 
-            if setting(1) == "off" {
+            if fsync == "off" {
                 return Err(Failure::Denied(
                     "PostgreSQL runs with fsync = off, so committed writes are lost if its \
                      host crashes; set fsync = on"
@@ -120,7 +125,7 @@ impl Dialer {
                 ));
             }
 
-            if setting(2) == "on" {
+            if read_only == "on" {
                 return Err(Failure::ReadOnly(
                     "the server is a standby or has default_transaction_read_only = on; \
                      connect to the primary"
@@ -128,8 +133,9 @@ impl Dialer {
                 ));
             }
 
+            // CockroachDB and YugabyteDB do not support `NOTIFY`.
             let without_notify = ["CockroachDB", "-YB-"];
-            if without_notify.iter().any(|name| setting(0).contains(name)) {
+            if without_notify.iter().any(|name| version.contains(name)) {
                 self.supports_notify.store(false, Relaxed);
             }
 
@@ -239,6 +245,8 @@ impl Session {
         }
     }
 
+    /// Creates the schema and its tables. If that is denied, the error contains the SQL that an
+    /// administrator has to run for `user`.
     async fn create_schema(&self, schema: &str, user: Option<&str>) -> Result<(), Failure> {
         // Nodes that start together may race to create the tables. Compression is disabled for
         // blocks and chunks, because it would cost the database more than it saves.

@@ -82,7 +82,10 @@ fn wait_for_logs(
     })
 }
 
+/// Checks that a node keeps serving one log while the state machine of another is loading a
+/// snapshot.
 async fn check_node_serves_during_snapshot_load(url: String) {
+    // The first node leaves a snapshot of the log `slow`.
     let (first, ..) = start_host(&url, "first").await;
     for _ in 0..10 {
         commit_with_retries(&first, "slow").await;
@@ -95,6 +98,7 @@ async fn check_node_serves_during_snapshot_load(url: String) {
     .await;
     first.stop(LEASE).await;
 
+    // The second node blocks while it loads that snapshot.
     let (second, event_receiver, finish_load) = start_host(&url, "second").await;
     wait_for_logs(&second, "the other log", |logs| logs[1].leading).await;
 
@@ -104,12 +108,14 @@ async fn check_node_serves_during_snapshot_load(url: String) {
         tokio::time::sleep(LEASE / 10).await;
     }
 
+    // It has never lost the other log, and has not restored `slow` yet.
     let logs = second.status();
     assert_eq!(
         (logs[1].counts.leaderships, logs[0].counts.snapshots.1),
         (1, 0)
     );
 
+    // It leads `slow` only after the restore, and continues at the eleventh command.
     finish_load.send(()).unwrap();
     assert_eq!(commit_with_retries(&second, "slow").await, "11");
 

@@ -91,6 +91,7 @@ fn wait_for_reply(client: &Client, log: &str, request: Request) -> impl Future<O
 /// If the connection breaks between request and response, the outcome is unknown although the
 /// request was executed.
 async fn check_lost_reply_has_unknown_outcome(url: &str, port: u16) {
+    // The client goes through a proxy. The witness connects directly.
     let proxy = Proxy::start(port).await;
     let witness = connect_and_open(url, "lost").await;
     let url = url.replace(&format!(":{port}/"), &format!(":{}/", proxy.port));
@@ -117,6 +118,7 @@ async fn check_lost_reply_has_unknown_outcome(url: &str, port: u16) {
     cut.expect("the append must be executed");
     assert!(lost_reply.unwrap_err().is_unknown());
 
+    // The block was stored, so repeating it is rejected and the next one is accepted.
     let read = Request::Read {
         from: 1,
         bytes_max: 1,
@@ -315,6 +317,7 @@ async fn full_etcd_reports_no_space_and_still_serves_reads() {
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
 async fn etcd_rejects_large_requests_foreign_logs_and_bad_credentials() {
+    // A block that exceeds etcd's request limit.
     let etcd = Etcd::start(&["--max-request-bytes", "100000"]);
     let client = connect_and_open(&etcd.url(), "large").await;
     let term = take_ownership(&client, "large").await;
@@ -333,6 +336,7 @@ async fn etcd_rejects_large_requests_foreign_logs_and_bad_credentials() {
     let failure = failure.unwrap_err();
     assert!(matches!(failure, Failure::TooLarge(_)), "{failure}");
 
+    // A log in an unknown format.
     etcd.etcdctl(&["put", "test/other/format", "diwan-log 2"]);
     let failure = client.open("other").await.unwrap_err();
     assert!(
@@ -340,6 +344,7 @@ async fn etcd_rejects_large_requests_foreign_logs_and_bad_credentials() {
         "{failure}"
     );
 
+    // With authentication enabled, a missing or wrong password is denied, and the right one works.
     etcd.etcdctl(&["user", "add", "root:secret"]);
     etcd.etcdctl(&["user", "grant-role", "root", "root"]);
     etcd.etcdctl(&["auth", "enable"]);
@@ -463,6 +468,7 @@ async fn transaction_pooler_is_rejected_and_session_pooler_works() {
 #[tokio::test]
 #[ignore = "needs etcd and PostgreSQL"]
 async fn unsafe_or_inaccessible_postgres_is_rejected() {
+    // A server that may lose committed writes.
     let without_fsync = Postgres::start("fsync = off\n");
     let failure = connect_client(&without_fsync.url())
         .await
@@ -471,6 +477,7 @@ async fn unsafe_or_inaccessible_postgres_is_rejected() {
     assert!(failure.to_string().contains("fsync = off"), "{failure}");
     drop(without_fsync);
 
+    // A user without privileges. For a missing schema, the error contains the SQL to run.
     let postgres = Postgres::start("password_encryption = 'scram-sha-256'\n");
     let client = connect_and_open(&postgres.url(), "log").await;
     let term = take_ownership(&client, "log").await;
@@ -498,6 +505,7 @@ async fn unsafe_or_inaccessible_postgres_is_rejected() {
         .unwrap_err();
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
 
+    // The server becomes read-only, for existing and for new clients, and then recovers.
     postgres.run_sql("ALTER DATABASE postgres SET default_transaction_read_only = on");
     postgres.run_sql(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'diwan'",
@@ -520,6 +528,7 @@ async fn unsafe_or_inaccessible_postgres_is_rejected() {
         Reply::Done
     );
 
+    // A wrong password.
     let hba = postgres.data_directory().join("pg_hba.conf");
     std::fs::write(
         &hba,
@@ -535,6 +544,7 @@ async fn unsafe_or_inaccessible_postgres_is_rejected() {
     .await;
     assert!(matches!(failure, Failure::Denied(_)), "{failure}");
 
+    // Tables in an unknown format.
     postgres.run_sql("UPDATE diwan.format SET version = 2");
     let failure = connect_client(&postgres.url()).await.map(drop).unwrap_err();
     assert!(matches!(failure, Failure::Foreign(_)), "{failure}");
@@ -633,6 +643,7 @@ async fn postgres_tls_verification_follows_sslmode() {
                      WHERE application_name = 'diwan' AND ssl";
     assert_ne!(postgres.run_sql(encrypted).trim(), "0");
 
+    // With a CA given, every mode rejects a certificate from another CA.
     for mode in ["verify-full", "verify-ca", "require"] {
         let failure = connect_client(&url(mode, "other.pem"))
             .await
@@ -645,10 +656,10 @@ async fn postgres_tls_verification_follows_sslmode() {
     }
 
     // The certificate contains only the IP address, not `localhost`.
-    let url_by_host_name = base.replace("127.0.0.1", "localhost");
+    let base_by_host_name = base.replace("127.0.0.1", "localhost");
     let url_by_host_name = |mode: &str| {
         format!(
-            "{url_by_host_name}?sslmode={mode}&sslrootcert={}",
+            "{base_by_host_name}?sslmode={mode}&sslrootcert={}",
             files.join("ca.pem").display()
         )
     };
@@ -662,6 +673,7 @@ async fn postgres_tls_verification_follows_sslmode() {
             .await
             .is_err()
     );
+    // Without a CA, `require` does not verify the certificate.
     connect_client(&format!("{base}?sslmode=require"))
         .await
         .map(drop)
@@ -684,53 +696,7 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
         let log = if with_snapshot { "with" } else { "without" };
         etcd_client.open(log).await.unwrap();
         let term = take_ownership(&etcd_client, log).await;
-        let mut position = Position::beginning(log);
-
-        for number in 0..20 {
-            let block = Block {
-                number,
-                term,
-                nonce: 1,
-                first: position.index + 1,
-                chain: position.chain,
-                commands: vec![Bytes::from(format!("command {number}")); 3],
-            };
-            let (bytes, checksum) = block.write();
-            let append = Request::Append {
-                term,
-                number,
-                block: bytes,
-            };
-            assert_eq!(etcd_client.call(log, append).await, Ok(Reply::Done));
-            position = Position::after(&block, checksum);
-
-            if number == 9 && with_snapshot {
-                let id = (term << 20) + 1;
-                let data = Bytes::from("a state");
-                let snapshot = Snapshot {
-                    id,
-                    position,
-                    pieces: 1,
-                    bytes: data.len() as u64,
-                    checksum: crc32c::crc32c(&data),
-                };
-
-                let put = Request::PutPiece {
-                    term,
-                    snapshot: id,
-                    piece: 0,
-                    data,
-                };
-                assert_eq!(etcd_client.call(log, put).await, Ok(Reply::Done));
-
-                let seal = Request::Seal {
-                    term,
-                    over: None,
-                    snapshot: snapshot.to_string(),
-                };
-                assert_eq!(etcd_client.call(log, seal).await, Ok(Reply::Done));
-            }
-        }
+        append_twenty_blocks(&etcd_client, log, term, with_snapshot).await;
 
         // The owner crashed without resigning.
         let first_copy = copy(&etcd_client, &postgres_client, log).await.unwrap();
@@ -744,11 +710,13 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
             Err(CopyError::Exists)
         ));
 
+        // Copy the log back to etcd, under another prefix.
         let second_copy = copy(&postgres_client, &return_client, log).await.unwrap();
         assert_eq!(second_copy, first_copy);
         let seen = read_log_version(&return_client, log).await;
         assert_eq!(seen.next, 20);
 
+        // The copy continues with a higher term, and rejects the original owner.
         let later_term = take_ownership(&return_client, log).await;
         assert!(later_term > take_ownership(&postgres_client, log).await && later_term > term);
         assert_eq!(
@@ -778,4 +746,60 @@ async fn log_copied_between_stores_and_back_is_unchanged() {
         () = beats => unreachable!(),
     };
     assert!(matches!(copied, Err(CopyError::Owned { .. })), "{copied:?}");
+}
+
+/// Appends 20 blocks of three commands each, and optionally a snapshot of the first ten.
+async fn append_twenty_blocks(client: &Client, log: &str, term: u64, with_snapshot: bool) {
+    let mut position = Position::beginning(log);
+
+    for number in 0..20 {
+        let block = Block {
+            number,
+            term,
+            nonce: 1,
+            first: position.index + 1,
+            chain: position.chain,
+            commands: vec![Bytes::from(format!("command {number}")); 3],
+        };
+        let (bytes, checksum) = block.write();
+        let append = Request::Append {
+            term,
+            number,
+            block: bytes,
+        };
+        assert_eq!(client.call(log, append).await, Ok(Reply::Done));
+        position = Position::after(&block, checksum);
+
+        if number == 9 && with_snapshot {
+            store_snapshot(client, log, term, position).await;
+        }
+    }
+}
+
+/// Stores and seals a snapshot of one chunk at `position`.
+async fn store_snapshot(client: &Client, log: &str, term: u64, position: Position) {
+    let id = (term << 20) + 1;
+    let data = Bytes::from("a state");
+    let snapshot = Snapshot {
+        id,
+        position,
+        pieces: 1,
+        bytes: data.len() as u64,
+        checksum: crc32c::crc32c(&data),
+    };
+
+    let put = Request::PutPiece {
+        term,
+        snapshot: id,
+        piece: 0,
+        data,
+    };
+    assert_eq!(client.call(log, put).await, Ok(Reply::Done));
+
+    let seal = Request::Seal {
+        term,
+        over: None,
+        snapshot: snapshot.to_string(),
+    };
+    assert_eq!(client.call(log, seal).await, Ok(Reply::Done));
 }

@@ -84,157 +84,19 @@ impl TestCluster {
     pub(crate) fn run_command(&mut self, command: &str) -> String {
         let words: Vec<&str> = command.split_whitespace().collect();
         let mut out = String::new();
-        let number = |index: usize| {
-            words
-                .get(index)
-                .map_or(0, |word| word.parse::<u16>().unwrap())
-        };
+        let number = |index| number_at(&words, index);
 
         match words[0] {
-            "group" => {
-                for name in parse_member_names(words[1]) {
-                    self.add_member(name, parse_configuration(words[1], ""), &words[2..]);
-                }
+            "group" | "learner" | "other" | "spare" | "priority" | "clock" => {
+                self.run_setup_command(&words)
             }
-
-            "learner" => {
-                let name = number(1);
-                let voters: Vec<_> = self.members.keys().map(u16::to_string).collect();
-                let initial = parse_configuration(&voters.join(","), words[1]);
-                for member in self.members.values_mut() {
-                    member.initial = initial.clone();
-                }
-
-                self.add_member(name, initial, &words[2..]);
-                for name in self.members.keys().copied().collect::<Vec<_>>() {
-                    self.start_member(name);
-                }
+            "campaign" | "propose" | "read" | "handover" | "change" | "reset" | "transfer"
+            | "snapshot" => self.run_raft_command(&words, &mut out),
+            "cut" | "heal" | "lose" | "nodes" => self.run_network_command(&words),
+            "hold" | "full" | "room" | "sync" | "delay" | "fetched" | "crash" | "start" => {
+                self.run_host_command(&words, &mut out)
             }
-
-            "other" => {
-                self.foreign_members.insert(number(1));
-                self.add_member(number(1), parse_configuration(words[1], ""), &words[2..]);
-            }
-
-            "spare" => self.add_member(number(1), Configuration::default(), &words[2..]),
-            "priority" => self.set_priority(number(1), words[2]),
-            "clock" => self.member(number(1)).clock_permille = words[2].parse().unwrap(),
-
-            "campaign" => {
-                // Advance the member's clock so that its election timer expires.
-                self.member(number(1)).ahead_ms += 2500;
-                let now_ms = self.now_ms;
-                let now = self.member(number(1)).local_time(now_ms);
-                self.raft(number(1)).advance(now);
-            }
-
             "run" => self.advance_time(words[1].parse().unwrap(), &mut out),
-            "propose" => match self.raft(number(1)).propose(words[2].to_owned().into()) {
-                Ok(id) => writeln!(out, "{} proposed as {}", words[2], format_log_id(id)).unwrap(),
-                Err(error) => writeln!(out, "{error}").unwrap(),
-            },
-            "read" => self.raft(number(1)).read_index(words[2].parse().unwrap()),
-
-            "cut" => {
-                for a in parse_member_names(words[1]) {
-                    for b in parse_member_names(words[2]) {
-                        self.cut_links.insert((a, b));
-                        if words.get(3) != Some(&"oneway") {
-                            self.cut_links.insert((b, a));
-                        }
-                    }
-                }
-            }
-
-            "heal" => self.cut_links.clear(),
-            "lose" => self.in_flight.clear(),
-            "handover" => self.raft(number(1)).hand_over(),
-            "hold" => self.member(number(1)).holds_writes = true,
-            "full" => self.member(number(1)).is_full = true,
-
-            "room" => {
-                self.member(number(1)).is_full = false;
-                self.raft(number(1)).disk_full(false);
-                let member = self.member(number(1));
-                for write in std::mem::take(&mut member.held_writes) {
-                    member.persist(write);
-                }
-            }
-
-            // Set whether all nodes respond to each other's pings.
-            "nodes" => {
-                for raft in self
-                    .members
-                    .values_mut()
-                    .filter_map(|member| member.raft.as_mut())
-                {
-                    raft.nodes_answer(words[1] == "answer");
-                }
-            }
-
-            "sync" => {
-                // Complete all held writes, or only the given number.
-                let member = self.member(number(1));
-                let count = words.get(2).map(|count| count.parse().unwrap());
-                member.holds_writes = count.is_some();
-                let count = count.unwrap_or(member.held_writes.len());
-                for write in member.held_writes.drain(..count).collect::<Vec<_>>() {
-                    member.persist(write);
-                }
-            }
-
-            "delay" => self.member(number(1)).holds_fetch = true,
-            "fetched" => {
-                let member = self.member(number(1));
-                member.holds_fetch = false;
-                if let Some(fetch) = member.fetch.take() {
-                    member.finish_fetch(&fetch, words.get(2).copied(), &mut out);
-                }
-            }
-
-            "crash" => {
-                let member = self.member(number(1));
-                member.raft = None;
-                member.fetch = None;
-                member.held_writes.clear();
-                self.in_flight.retain(|(from, _)| *from != number(1));
-            }
-            "start" => self.start_member(number(1)),
-
-            "change" => {
-                let mut target = parse_configuration(words[2], words.get(3).copied().unwrap_or(""));
-                // Use the members' full IDs, which include their priorities.
-                for peer in &mut target.peers {
-                    if let Some(member) = self.members.get(&peer.port()) {
-                        *peer = member.id.clone();
-                    }
-                }
-
-                if let Err(error) = self.raft(number(1)).change_members(target) {
-                    writeln!(out, "{error}").unwrap();
-                }
-            }
-
-            "reset" => {
-                self.raft(number(1))
-                    .reset_peers(parse_configuration(words[2], ""))
-                    .unwrap();
-            }
-
-            "transfer" => {
-                if let Err(error) = self.raft(number(1)).transfer_leader(&peer_id(number(2))) {
-                    writeln!(out, "{error}").unwrap();
-                }
-            }
-
-            "snapshot" => {
-                let member = self.member(number(1));
-                let raft = member.raft.as_mut().unwrap();
-                let index = raft.applied_index();
-                member.snapshot = raft.snapshot_meta(index);
-                raft.compact(index, 0);
-                writeln!(out, "{} snapshot at {index}", number(1)).unwrap();
-            }
 
             // Check that the group has a leader by now.
             "led" => {
@@ -270,6 +132,178 @@ impl TestCluster {
             String::new()
         } else {
             out
+        }
+    }
+
+    /// Executes a command that adds members or changes their settings.
+    fn run_setup_command(&mut self, words: &[&str]) {
+        let number = |index| number_at(words, index);
+        match words[0] {
+            "group" => {
+                for name in parse_member_names(words[1]) {
+                    self.add_member(name, parse_configuration(words[1], ""), &words[2..]);
+                }
+            }
+
+            "learner" => {
+                let name = number(1);
+                let voters: Vec<_> = self.members.keys().map(u16::to_string).collect();
+                let initial = parse_configuration(&voters.join(","), words[1]);
+                for member in self.members.values_mut() {
+                    member.initial = initial.clone();
+                }
+
+                self.add_member(name, initial, &words[2..]);
+                for name in self.members.keys().copied().collect::<Vec<_>>() {
+                    self.start_member(name);
+                }
+            }
+
+            "other" => {
+                self.foreign_members.insert(number(1));
+                self.add_member(number(1), parse_configuration(words[1], ""), &words[2..]);
+            }
+
+            "spare" => self.add_member(number(1), Configuration::default(), &words[2..]),
+            "priority" => self.set_priority(number(1), words[2]),
+            "clock" => self.member(number(1)).clock_permille = words[2].parse().unwrap(),
+            other => unreachable!("{other}"),
+        }
+    }
+
+    /// Executes a command that calls the Raft API of one member.
+    fn run_raft_command(&mut self, words: &[&str], out: &mut String) {
+        let number = |index| number_at(words, index);
+        match words[0] {
+            "campaign" => {
+                // Advance the member's clock so that its election timer expires.
+                self.member(number(1)).ahead_ms += 2500;
+                let now_ms = self.now_ms;
+                let now = self.member(number(1)).local_time(now_ms);
+                self.raft(number(1)).advance(now);
+            }
+
+            "propose" => match self.raft(number(1)).propose(words[2].to_owned().into()) {
+                Ok(id) => writeln!(out, "{} proposed as {}", words[2], format_log_id(id)).unwrap(),
+                Err(error) => writeln!(out, "{error}").unwrap(),
+            },
+            "read" => self.raft(number(1)).read_index(words[2].parse().unwrap()),
+            "handover" => self.raft(number(1)).hand_over(),
+
+            "change" => {
+                let mut target = parse_configuration(words[2], words.get(3).copied().unwrap_or(""));
+                // Use the members' full IDs, which include their priorities.
+                for peer in &mut target.peers {
+                    if let Some(member) = self.members.get(&peer.port()) {
+                        *peer = member.id.clone();
+                    }
+                }
+
+                if let Err(error) = self.raft(number(1)).change_members(target) {
+                    writeln!(out, "{error}").unwrap();
+                }
+            }
+
+            "reset" => {
+                self.raft(number(1))
+                    .reset_peers(parse_configuration(words[2], ""))
+                    .unwrap();
+            }
+
+            "transfer" => {
+                if let Err(error) = self.raft(number(1)).transfer_leader(&peer_id(number(2))) {
+                    writeln!(out, "{error}").unwrap();
+                }
+            }
+
+            "snapshot" => {
+                let member = self.member(number(1));
+                let raft = member.raft.as_mut().unwrap();
+                let index = raft.applied_index();
+                member.snapshot = raft.snapshot_meta(index);
+                raft.compact(index, 0);
+                writeln!(out, "{} snapshot at {index}", number(1)).unwrap();
+            }
+            other => unreachable!("{other}"),
+        }
+    }
+
+    /// Executes a command that changes the network between the members.
+    fn run_network_command(&mut self, words: &[&str]) {
+        match words[0] {
+            "cut" => {
+                for a in parse_member_names(words[1]) {
+                    for b in parse_member_names(words[2]) {
+                        self.cut_links.insert((a, b));
+                        if words.get(3) != Some(&"oneway") {
+                            self.cut_links.insert((b, a));
+                        }
+                    }
+                }
+            }
+
+            "heal" => self.cut_links.clear(),
+            "lose" => self.in_flight.clear(),
+
+            // Set whether all nodes respond to each other's pings.
+            "nodes" => {
+                for raft in self
+                    .members
+                    .values_mut()
+                    .filter_map(|member| member.raft.as_mut())
+                {
+                    raft.nodes_answer(words[1] == "answer");
+                }
+            }
+            other => unreachable!("{other}"),
+        }
+    }
+
+    /// Executes a command that affects a member's disk, its snapshot download or its process.
+    fn run_host_command(&mut self, words: &[&str], out: &mut String) {
+        let number = |index| number_at(words, index);
+        match words[0] {
+            "hold" => self.member(number(1)).holds_writes = true,
+            "full" => self.member(number(1)).is_full = true,
+
+            "room" => {
+                self.member(number(1)).is_full = false;
+                self.raft(number(1)).disk_full(false);
+                let member = self.member(number(1));
+                for write in std::mem::take(&mut member.held_writes) {
+                    member.persist(write);
+                }
+            }
+
+            "sync" => {
+                // Complete all held writes, or only the given number.
+                let member = self.member(number(1));
+                let count = words.get(2).map(|count| count.parse().unwrap());
+                member.holds_writes = count.is_some();
+                let count = count.unwrap_or(member.held_writes.len());
+                for write in member.held_writes.drain(..count).collect::<Vec<_>>() {
+                    member.persist(write);
+                }
+            }
+
+            "delay" => self.member(number(1)).holds_fetch = true,
+            "fetched" => {
+                let member = self.member(number(1));
+                member.holds_fetch = false;
+                if let Some(fetch) = member.fetch.take() {
+                    member.finish_fetch(&fetch, words.get(2).copied(), out);
+                }
+            }
+
+            "crash" => {
+                let member = self.member(number(1));
+                member.raft = None;
+                member.fetch = None;
+                member.held_writes.clear();
+                self.in_flight.retain(|(from, _)| *from != number(1));
+            }
+            "start" => self.start_member(number(1)),
+            other => unreachable!("{other}"),
         }
     }
 
@@ -365,6 +399,7 @@ impl TestCluster {
         self.member(name).raft.as_mut().expect("it is up")
     }
 
+    /// Starts or restarts a member from what its simulated disk holds.
     fn start_member(&mut self, name: u16) {
         let now_ms = self.now_ms;
         #[cfg(feature = "seeded-bugs")]
@@ -384,6 +419,7 @@ impl TestCluster {
             apply_option(&mut config, option);
         }
 
+        // Rebuild the log's summary, as the host does during recovery.
         let mut log = LogState {
             compacted: member.compacted,
             last: member.compacted.index,
@@ -467,6 +503,8 @@ impl TestCluster {
         }
     }
 
+    /// Acts as the host of one member: handles its output until there is none, and prints what
+    /// happens to `out`.
     fn process_ready(&mut self, name: u16, out: &mut String) {
         let now_ms = self.now_ms;
         loop {
@@ -477,43 +515,10 @@ impl TestCluster {
                 return;
             }
 
-            for event in &ready.events {
-                if let Some(line) = describe_event(event) {
-                    writeln!(out, "{now_ms:>6} {name} {line}").unwrap();
-                }
-            }
-
-            for entry in &ready.apply {
-                if let Payload::Data(data) = &entry.payload {
-                    writeln!(
-                        out,
-                        "{now_ms:>6} {name} applies {} {}",
-                        format_log_id(entry.id),
-                        String::from_utf8_lossy(data)
-                    )
-                    .unwrap();
-                }
-            }
+            print_ready(&ready, &format!("{now_ms:>6} {name}"), out);
 
             if let Some(last) = ready.apply.last() {
                 raft.applied(last.id.index);
-            }
-
-            for read in &ready.reads {
-                match &read.index {
-                    Ok(index) => writeln!(
-                        out,
-                        "{now_ms:>6} {name} read {} may be served at {index}",
-                        read.context
-                    )
-                    .unwrap(),
-                    Err(error) => writeln!(
-                        out,
-                        "{now_ms:>6} {name} read {} fails: {error}",
-                        read.context
-                    )
-                    .unwrap(),
-                }
             }
 
             for read in &ready.read_back {
@@ -637,8 +642,9 @@ fn apply_option(config: &mut Config, option: &str) {
     }
 }
 
+/// Describes a message in the words that the scenario files expect.
 fn describe_message(body: &Body) -> String {
-    let yes_or_no = |yes_or_no: bool| if yes_or_no { "yes" } else { "no" };
+    let yes_or_no = |flag: bool| if flag { "yes" } else { "no" };
 
     match body {
         Body::VoteRequest(vote) => {
@@ -686,6 +692,40 @@ fn describe_message(body: &Body) -> String {
             format!("read at {index}: {}", yes_or_no(*success))
         }
         Body::Error { message, .. } => format!("error: {message}"),
+    }
+}
+
+/// Returns the number at `index` of a command's words, or 0 if the command is shorter.
+fn number_at(words: &[&str], index: usize) -> u16 {
+    words.get(index).map_or(0, |word| word.parse().unwrap())
+}
+
+/// Prints a member's events, applied commands and finished reads, each after `prefix`.
+fn print_ready(ready: &diwan_storage_raft::Ready, prefix: &str, out: &mut String) {
+    for event in &ready.events {
+        if let Some(line) = describe_event(event) {
+            writeln!(out, "{prefix} {line}").unwrap();
+        }
+    }
+
+    for entry in &ready.apply {
+        if let Payload::Data(data) = &entry.payload {
+            let id = format_log_id(entry.id);
+            writeln!(
+                out,
+                "{prefix} applies {id} {}",
+                String::from_utf8_lossy(data)
+            )
+            .unwrap();
+        }
+    }
+
+    for read in &ready.reads {
+        let context = read.context;
+        match &read.index {
+            Ok(index) => writeln!(out, "{prefix} read {context} may be served at {index}").unwrap(),
+            Err(error) => writeln!(out, "{prefix} read {context} fails: {error}").unwrap(),
+        }
     }
 }
 

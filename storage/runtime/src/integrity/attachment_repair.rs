@@ -168,6 +168,8 @@ impl Node {
             .await)
     }
 
+    /// Asks the other members for an attachment, and downloads it from the first one that has a
+    /// good copy. The outcome is `NoCopy` only if every member has responded that it has none.
     async fn download_from_any(
         self: &Rc<Self>,
         group_index: usize,

@@ -74,6 +74,7 @@ pub(crate) fn repair_snapshots(
         };
         let (newest_intact, mut damaged) = group.verify_snapshots(damage).map_err(start_error)?;
 
+        // Without a snapshot that reaches the start of the log, the state cannot be rebuilt.
         if newest_intact < group.compacted_id().index {
             let mut members: BTreeSet<_> = groups.iter().flat_map(StoredGroup::members).collect();
             members.remove(&node_of(&options.id));
@@ -88,6 +89,7 @@ pub(crate) fn repair_snapshots(
             let index = group
                 .download(options, &members, timeout)
                 .map_err(start_error)?;
+            // The download has replaced a missing snapshot, or a damaged one with the same index.
             if damaged.is_empty() || damaged.remove(&index) {
                 damage.mark_repaired(&snapshot::snapshot_path(&group.directory, index));
             }
@@ -295,6 +297,7 @@ impl SnapshotDownload {
         Ok(index)
     }
 
+    /// Downloads one file of a member's snapshot to `out`. Waits while the member is throttling.
     async fn copy_file(
         &mut self,
         member: &PeerId,

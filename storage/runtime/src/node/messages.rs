@@ -45,6 +45,8 @@ impl ReplyTarget {
 }
 
 impl Node {
+    /// Sends a Raft request or response. A request joins the batch for its node if that node
+    /// supports batches, and is otherwise sent as a single JRaft call.
     pub(super) fn send_raft_message(
         self: &Rc<Self>,
         group_index: usize,
@@ -53,6 +55,7 @@ impl Node {
     ) {
         let Outgoing { to, token, body } = message;
         let own_identity = hosted.group.raft().identity();
+        // A response goes to whatever is waiting under its token.
         let Some(kind) = RequestKind::from_body(&body) else {
             if let Some(reply) = self.responders.borrow_mut().remove(&token) {
                 self.send_reply(reply, body, own_identity);
@@ -166,6 +169,7 @@ impl Node {
         caller: Caller,
         items: impl Iterator<Item = Result<batch::BatchItem, BatchError>>,
     ) {
+        // Requests for the groups on the second thread are collected, and passed on as one batch.
         let mut for_companion = Vec::new();
         for item in self.filter_batch_items(items, true) {
             if self

@@ -77,6 +77,7 @@ impl Node {
             return false;
         };
 
+        // A rejection is returned from the closure, so that `done` runs while no group is borrowed.
         let rejected = self.with_group(group_index, |hosted| {
             let ticket = hosted.allocate_ticket();
             let entry = match hosted.encode_entry(kind, data, &self.clock) {
@@ -151,16 +152,17 @@ impl Node {
             Err(error) => return self.fail(format!("group {}: {error}", hosted.name)),
         };
 
+        // There is one result for each command. Complete the proposals that this node has made.
         let mut results = results.into_iter();
         for CommittedEntry { entry, ticket } in &apply {
-            let results = match &entry.payload {
+            let result = match &entry.payload {
                 Payload::Data(_) => results.next(),
                 Payload::NoOp | Payload::Configuration(_) | Payload::ClusterId(_) => None,
             };
             let callback = ticket.and_then(|ticket| hosted.proposals.remove(&ticket));
-            if let (Some(callback), Some(results)) = (callback, results) {
+            if let (Some(callback), Some(result)) = (callback, result) {
                 let index = entry.id.index;
-                let result = results.map(|response| Committed {
+                let result = result.map(|response| Committed {
                     index,
                     answer: response,
                 });
@@ -170,28 +172,41 @@ impl Node {
 
         hosted.group.report_applied(last);
         if let Some((epoch, _)) = hosted.leading_at.take_if(|(_, index)| *index <= last) {
-            let time = hosted.machine.time();
-            hosted.envelope_writer.begin(epoch, time, clock::now().0);
-            hosted.machine.event(&LogEvent::StartLeading { epoch });
-            if let Some(first_command) = hosted
-                .machine
-                .first_command(epoch, self.clock.read().wall_us)
-            {
-                let node = self.clone();
-                let group = hosted.name.clone();
-                // Run this before the other callbacks of this round, because they may propose
-                // commands.
-                callbacks.insert(
-                    0,
-                    Box::new(move || node.propose(&group, first_command, drop)),
-                );
-            }
+            self.start_leading(hosted, epoch, callbacks);
         }
 
+        // Take a snapshot once the log has grown by its limit, and by at least the size of the last
+        // one.
         let snapshots = &mut hosted.snapshots;
         snapshots.log_bytes += bytes as u64;
         if snapshots.log_bytes >= snapshots.log_bytes_max.max(snapshots.newest_bytes) {
             self.take_snapshot(group_index, hosted);
+        }
+    }
+
+    /// Lets the group accept proposals, after a new leader has applied the first entry of its term.
+    fn start_leading(
+        self: &Rc<Self>,
+        hosted: &mut HostedGroup,
+        epoch: u64,
+        callbacks: &mut Vec<Box<dyn FnOnce()>>,
+    ) {
+        let time = hosted.machine.time();
+        hosted.envelope_writer.begin(epoch, time, clock::now().0);
+        hosted.machine.event(&LogEvent::StartLeading { epoch });
+
+        if let Some(first_command) = hosted
+            .machine
+            .first_command(epoch, self.clock.read().wall_us)
+        {
+            let node = self.clone();
+            let group = hosted.name.clone();
+            // Run this before the other callbacks of this round, because they may propose
+            // commands.
+            callbacks.insert(
+                0,
+                Box::new(move || node.propose(&group, first_command, drop)),
+            );
         }
     }
 

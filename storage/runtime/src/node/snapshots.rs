@@ -31,6 +31,9 @@ impl Node {
         }
     }
 
+    /// Starts writing a snapshot of the applied state on the snapshot thread, unless one is being
+    /// written or loaded. If the newest snapshot is current and intact, the waiting callbacks
+    /// succeed immediately.
     pub(crate) fn take_snapshot(self: &Rc<Self>, group_index: usize, hosted: &mut HostedGroup) {
         if self.failed.borrow().is_some() {
             // After a failure, the state may contain a partially applied batch.
@@ -40,9 +43,9 @@ impl Node {
         let index = hosted.group.raft().applied_index();
         let snapshot_index = hosted.snapshots.newest_index();
         let is_busy = hosted.snapshots.is_writing || hosted.snapshots.is_loading;
-        let Some(meta) = hosted.group.raft().snapshot_meta(index).filter(|_| {
-            (index > snapshot_index || hosted.snapshots.damaged.contains(&index)) && !is_busy
-        }) else {
+        let is_needed = index > snapshot_index || hosted.snapshots.damaged.contains(&index);
+        let meta = hosted.group.raft().snapshot_meta(index);
+        let Some(meta) = meta.filter(|_| is_needed && !is_busy) else {
             if !is_busy {
                 hosted
                     .snapshots
@@ -59,6 +62,7 @@ impl Node {
         let oldest_needed = hosted.machine.oldest_needed();
         let directory = hosted.snapshots.directory.clone();
 
+        // These earlier snapshots must survive the cleanup after the write.
         let mut pinned = self.snapshots_being_fetched(group_index);
         if hosted.snapshots.keeps_entries {
             let retained = hosted.snapshots.older.iter();
@@ -89,13 +93,15 @@ impl Node {
             .collect()
     }
 
+    /// Records a finished snapshot, compacts the log and completes the waiting callbacks. `result`
+    /// holds the snapshot's size and metadata.
     fn handle_snapshot_written(
         &self,
         group_index: usize,
         result: std::io::Result<(u64, SnapshotMeta)>,
         oldest_needed: Option<u64>,
     ) {
-        let waiting = self.with_group(group_index, |hosted| {
+        let callbacks = self.with_group(group_index, |hosted| {
             hosted.snapshots.is_writing = false;
             // A newer snapshot may have been installed from the leader in the meantime, which makes
             // this one obsolete.
@@ -131,8 +137,8 @@ impl Node {
         if let Err(error) = &result {
             tracing::error!(%error, "failed to write a snapshot");
         }
-        for waiting in waiting {
-            waiting(result.as_ref().map(|_| ()).map_err(ToString::to_string));
+        for callback in callbacks {
+            callback(result.as_ref().map(|_| ()).map_err(ToString::to_string));
         }
     }
 }

@@ -136,6 +136,7 @@ impl Operation {
             }
         }
 
+        // Recovery does not report a group without any state.
         if let Some(group) = model.get(&self.group())
             && *group == GroupModel::default()
         {

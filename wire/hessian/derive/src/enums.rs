@@ -42,6 +42,7 @@ fn derive_java_enum(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream>
         );
     }
 
+    // Each use in `quote!` consumes its own iterator.
     let numbers = 0..variants.len();
     let indices = numbers.clone();
     Ok(quote! {
@@ -102,6 +103,7 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
     let ident = &input.ident;
     let krate = &attributes.krate;
 
+    // The variant marked `other` receives every class that no other variant accepts.
     let mut variants: Vec<&Ident> = Vec::new();
     let mut types: Vec<&Type> = Vec::new();
     let mut fallback_variant: Option<(&Ident, &Type)> = None;
@@ -120,8 +122,8 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
         }
     }
 
-    let all = data.variants.iter().map(|variant| &variant.ident);
-    let otherwise = match fallback_variant {
+    let all_variants = data.variants.iter().map(|variant| &variant.ident);
+    let decode_fallback = match fallback_variant {
         Some((variant, _)) => quote!(__hessian::Decode::decode(d).map(Self::#variant)),
         None => quote!(::std::result::Result::Err(
             __support::other_class(d, #class, class.map(::std::borrow::Cow::into_owned))
@@ -129,6 +131,7 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
     };
     let accepts_other = fallback_variant.is_some();
 
+    // Each generated impl needs its own bounds.
     let generics_for_encode = with_bound(&input.generics, &quote!(__hessian::Encode));
     let (encode_generics, _, encode_where) = generics_for_encode.split_for_impl();
     let generics_for_decode = with_accepts_bounds(with_decode_bounds(&generics_for_encode), &types);
@@ -146,7 +149,7 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
             impl #encode_generics __hessian::Encode for #ident #type_generics #encode_where {
                 fn encode(&self, e: &mut __hessian::Encoder<'_>) {
                     match self {
-                        #(Self::#all(value) => __hessian::Encode::encode(value, e),)*
+                        #(Self::#all_variants(value) => __hessian::Encode::encode(value, e),)*
                     }
                 }
             }
@@ -158,7 +161,7 @@ fn derive_class_dispatch(input: &DeriveInput, data: &DataEnum) -> Result<TokenSt
                             return __hessian::Decode::decode(d).map(Self::#variants);
                         })*
                     }
-                    #otherwise
+                    #decode_fallback
                 }
             }
             impl #impl_generics __hessian::JavaType for #ident #type_generics #where_clause {

@@ -68,6 +68,8 @@ pub(crate) fn derive_struct(input: &DeriveInput, data: &DataStruct) -> Result<To
     })
 }
 
+/// Sorts a struct's fields by their role: serialized, skipped, the parent class, or a part of a
+/// `Throwable`. Simple serialized fields come before compound ones, as Java writes them.
 fn classify_fields<'f>(
     input: &DeriveInput,
     data: &'f DataStruct,
@@ -182,11 +184,13 @@ fn generate_class_constants(
         .map(|field| field.name.as_str())
         .collect();
 
+    // The class that directly represents a `Throwable` also has that class's own fields.
     if is_base_throwable(members, throwable) {
         simple.extend(["detailMessage", "cause"]);
         compound.extend(["stackTrace", "suppressedExceptions"]);
     }
 
+    // In each group, the inherited fields follow the struct's own.
     let groups = match members.parent {
         None => quote! {
             const SIMPLE: &[&str] = &[#(#simple),*];
@@ -241,15 +245,15 @@ fn generate_slots_struct(
         .parent
         .map(|_| quote!(__parent: ::std::default::Default::default(),));
 
-    let mut special = TokenStream::new();
-    let mut special_default = TokenStream::new();
+    let mut throwable_fields = TokenStream::new();
+    let mut throwable_defaults = TokenStream::new();
     if is_base_throwable(members, throwable) {
-        special = quote! {
+        throwable_fields = quote! {
             __message: ::std::option::Option<::std::string::String>,
             __cause: ::std::option::Option<::std::boxed::Box<__hessian::Throwable>>,
             __stack: ::std::vec::Vec<__hessian::StackFrame>,
         };
-        special_default = quote! {
+        throwable_defaults = quote! {
             __message: ::std::option::Option::None,
             __cause: ::std::option::Option::None,
             __stack: ::std::vec::Vec::new(),
@@ -257,20 +261,20 @@ fn generate_slots_struct(
     }
 
     let phantom = phantom_type(generics);
-    let prefixed: Vec<_> = idents.iter().map(|ident| slot_ident(ident)).collect();
+    let slot_idents: Vec<_> = idents.iter().map(|ident| slot_ident(ident)).collect();
     quote! {
         pub struct __Slots #impl_generics #where_clause {
-            #(#prefixed: ::std::option::Option<#types>,)*
+            #(#slot_idents: ::std::option::Option<#types>,)*
             #parent
-            #special
+            #throwable_fields
             __phantom: ::std::marker::PhantomData<#phantom>,
         }
         impl #impl_generics ::std::default::Default for __Slots #type_generics #where_clause {
             fn default() -> Self {
                 __Slots {
-                    #(#prefixed: ::std::option::Option::None,)*
+                    #(#slot_idents: ::std::option::Option::None,)*
                     #parent_default
-                    #special_default
+                    #throwable_defaults
                     __phantom: ::std::marker::PhantomData,
                 }
             }
@@ -324,6 +328,8 @@ pub(crate) fn with_decode_bounds(generics: &Generics) -> Generics {
     bounded
 }
 
+/// Generates `Fields` and `Encode`. The simple and the compound fields are written separately, so
+/// that a subclass can interleave its own with them.
 fn generate_encode_impls(
     input: &DeriveInput,
     members: &StructFields<'_>,
@@ -337,6 +343,7 @@ fn generate_encode_impls(
     let (simple, compound) = members.fields.split_at(members.simple);
     let simple = simple.iter().map(|field| field.ident);
     let compound = compound.iter().map(|field| field.ident);
+    // Each group ends with the parent's fields, or with those of `Throwable` itself.
     let (mut last_simple, mut last_compound) = match members.parent {
         Some((parent, _)) => (
             quote!(__support::Fields::encode_simple(&self.#parent, e, number);),
@@ -399,6 +406,8 @@ fn generate_encode_impls(
     }
 }
 
+/// Generates `ReadFields` and `Decode`. A value is read from an object or a map by field name, or
+/// by position if its class definition matches exactly.
 fn generate_decode_impls(
     input: &DeriveInput,
     members: &StructFields<'_>,
@@ -518,12 +527,15 @@ fn generate_read_field(members: &StructFields<'_>, throwable: bool) -> TokenStre
     }
 }
 
+/// Generates the expression that builds the struct from its slots. A missing field takes its value
+/// from the struct's `Default` if `has_defaults` applies, and otherwise from its own default or
+/// fallback.
 fn generate_finish(members: &StructFields<'_>, class: &str, has_defaults: bool) -> TokenStream {
     let fields = members.fields.iter().map(|field| {
         let ident = field.ident;
         let ty = field.ty;
         let name = &field.name;
-        let prefixed = slot_ident(field.ident);
+        let slot = slot_ident(field.ident);
         let missing = if field.default {
             quote!(::std::default::Default::default())
         } else {
@@ -545,7 +557,7 @@ fn generate_finish(members: &StructFields<'_>, class: &str, has_defaults: bool) 
         });
 
         quote! {
-            #ident: match slots.#prefixed {
+            #ident: match slots.#slot {
                 ::std::option::Option::Some(value) => value,
                 #default
                 ::std::option::Option::None => #missing,

@@ -144,6 +144,8 @@ impl<'de> Decoder<'de> {
             _ => return Ok(None),
         };
 
+        // A list has a class unless it is untyped, and either a length or an end marker. The
+        // draft's general form can have both.
         let (class, remaining, end) = match (dialect, byte) {
             (Dialect::Draft, tag::LIST) => {
                 let class = self.read_draft_type()?;
@@ -165,6 +167,7 @@ impl<'de> Decoder<'de> {
             (Dialect::Final, last::LIST_FIXED_UNTYPED) => {
                 (&[][..], Some(self.read_length()?), None)
             }
+            // The tag holds a length of up to 7: from 0x70 with a class, and from 0x78 without.
             (Dialect::Final, 0x70..=0x77) => {
                 let class = self.read_final_type()?;
                 (

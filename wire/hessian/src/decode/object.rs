@@ -365,6 +365,7 @@ impl<'de> Decoder<'de> {
 
     /// Reads a class definition whose tag was just consumed.
     pub(crate) fn read_class_definition(&mut self, typed: Option<&'static Typed>) -> Result<()> {
+        // Fast path: the definition is byte for byte that of the expected type.
         if let Some(typed) = typed {
             let bytes = if self.dialect == Some(Dialect::Draft) {
                 typed.draft
@@ -380,6 +381,7 @@ impl<'de> Decoder<'de> {
             }
         }
 
+        // The draft writes the name as an integer length and bare characters.
         let name = if self.dialect == Some(Dialect::Draft) {
             let offset = self.position;
             let units = self.int()?;
@@ -396,6 +398,7 @@ impl<'de> Decoder<'de> {
         };
         self.check_denied(name)?;
 
+        // Each field name takes at least one byte, which bounds their number.
         let offset = self.position;
         let count = self.int()?;
         let remaining = self.remaining_bytes();
@@ -411,17 +414,19 @@ impl<'de> Decoder<'de> {
         };
 
         let first_field = self.fields.len() as u32;
-        let mut remaining = field_count;
+        let mut fields_left = field_count;
         loop {
-            remaining -= self.read_short_field_names(remaining);
-            if remaining == 0 {
+            // Read runs of short names in bulk, and any other name on its own.
+            fields_left -= self.read_short_field_names(fields_left);
+            if fields_left == 0 {
                 break;
             }
             let field = self.read_name_string()?;
+            // A definition that is read again through a reference is already stored.
             if self.replay_depth == 0 {
                 self.fields.push(field);
             }
-            remaining -= 1;
+            fields_left -= 1;
         }
 
         self.add_class(ClassSlot {

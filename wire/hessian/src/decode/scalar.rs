@@ -163,6 +163,8 @@ impl<'de> Decoder<'de> {
     #[inline]
     pub(crate) fn try_read_number(&mut self, byte: u8) -> Result<Option<Number>> {
         Ok(Some(match byte {
+            // Compact integers of one, two and three bytes. The tag holds the high bits, plus an
+            // offset.
             0x80..=0xbf => Number::Int(i32::from(byte) - 0x90),
             0xc0..=0xcf => {
                 Number::Int(((i32::from(byte) - 0xc8) << 8) | i32::from(self.read_byte()?))
@@ -172,6 +174,7 @@ impl<'de> Decoder<'de> {
                 Number::Int(((i32::from(byte) - 0xd4) << 16) | i32::from(low))
             }
 
+            // The same three forms for longs.
             0xd8..=0xef => Number::Long(i64::from(byte) - 0xe0),
             0xf0..=0xff => {
                 Number::Long(((i64::from(byte) - 0xf8) << 8) | i64::from(self.read_byte()?))
@@ -188,6 +191,7 @@ impl<'de> Decoder<'de> {
             tag::LONG => Number::Long(i64::from_be_bytes(self.read_array()?)),
             tag::DOUBLE => Number::Double(f64::from_be_bytes(self.read_array()?)),
 
+            // These tags have different meanings in the two dialects.
             0x59..=0x5f | 0x67..=0x6b | draft::LONG_INT => match (self.resolve_dialect(byte), byte)
             {
                 (Dialect::Draft, draft::LONG_INT) | (Dialect::Final, last::LONG_INT) => {

@@ -211,6 +211,7 @@ impl Encoder<'_> {
             end: self.out.len(),
         };
 
+        // The first classes are searched linearly, and any further ones through a map.
         let definition_bytes = &self.out[start..];
         let is_same = |slot: &ClassSlot| {
             self.out[slot.definition.start..slot.definition.end] == *definition_bytes

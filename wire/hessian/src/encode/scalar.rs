@@ -76,6 +76,7 @@ impl Encoder<'_> {
             ]
         };
 
+        // Use the shortest exact form: a small whole number, then the dialect's four-byte form.
         let truncated = value as i32;
         if f64::from(truncated) == value {
             let [.., b1, b0] = truncated.to_be_bytes();

@@ -168,6 +168,7 @@ impl Encode for BigInteger {
 /// Decodes an object with a sign and a magnitude, an object with a decimal `value` field, or a
 /// plain decimal string.
 impl<'de> Decode<'de> for BigInteger {
+    /// Accepts decimal text, or an object with either Java's own fields or the text in `value`.
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
         let offset = d.position();
         let parse = |text: Cow<'de, str>| {

@@ -64,17 +64,17 @@ fn decode_serialization_proxy<'de, T: Decode<'de>>(
         Err(object_error) => return Err(object_error),
     };
 
-    let mut is_proxy = false;
+    let mut has_read_elements = false;
     for index in 0..d.field_count(head) {
         let name = d.field_bytes(head, index);
         let is_enum_set_field =
             name == b"objects" && d.class_name(head).ends_with(".EnumSetHandler");
-        if (name != b"elements" && !is_enum_set_field) || is_proxy {
+        if (name != b"elements" && !is_enum_set_field) || has_read_elements {
             d.skip()?;
             continue;
         }
 
-        is_proxy = true;
+        has_read_elements = true;
         let Some(mut items) = d.list_begin()? else {
             continue;
         };
@@ -86,7 +86,7 @@ fn decode_serialization_proxy<'de, T: Decode<'de>>(
 
     let class_name = d.class_name(head);
     d.object_end(head)?;
-    if is_proxy {
+    if has_read_elements {
         Ok(())
     } else {
         Err(Error::Class {

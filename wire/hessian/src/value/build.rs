@@ -156,6 +156,7 @@ impl<'a> Builder<'a> {
             copies.insert(id, self.arena.push(node));
         }
 
+        // The copies still refer to the source's children, names and classes, so translate those.
         let mut classes: BTreeMap<u32, u32> = BTreeMap::new();
         for &copy in copies.values() {
             let copy_children = |children: Children, arena: &mut Arena<'a>| {

@@ -70,6 +70,8 @@ fn describe_node<'v>(
     };
 }
 
+/// Writes the start of a container, and pushes its content onto `steps`. A container that has
+/// already been written appears as `@` and its number.
 fn describe_container<'v>(
     out: &mut String,
     node: ValueRef<'v>,

@@ -143,6 +143,7 @@ impl<'a> ArenaCollector<'a> {
             return Ok(());
         }
 
+        // Class definitions can precede any value.
         let mut byte = d.read_byte()?;
         if d.is_definition_tag(byte) {
             d.read_class_definition(None)?;
@@ -162,6 +163,7 @@ impl<'a> ArenaCollector<'a> {
             return Ok(());
         }
 
+        // Only a back reference remains. It becomes another link to the same node.
         let Some(number) = d.try_read_reference(byte)? else {
             return Err(Error::Tag {
                 offset,

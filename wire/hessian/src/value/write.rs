@@ -101,6 +101,7 @@ impl WrittenNodes {
             }
             Node::Object { class, children } => {
                 let class_name = &arena.names[arena.classes[*class as usize].name as usize];
+                // A boxed primitive is written as its plain value.
                 if is_box_class(class_name)
                     && !e.marks_exact_types()
                     && let [child] = *arena.children(*children)
@@ -114,6 +115,7 @@ impl WrittenNodes {
                     return None;
                 }
 
+                // Each class is defined before its first object.
                 let index = slot_or_grow(&mut self.classes, arena.classes[*class as usize].number);
                 if *index == NOT_WRITTEN {
                     let fields = arena.field_names(*class).iter().map(|field| &**field);

@@ -201,6 +201,8 @@ impl<'a> Cursor<'a> {
         Ok(Value::object(class, [("value", value)]))
     }
 
+    /// Reads the scalar that starts with `tag`, which has not been consumed yet. An unlisted tag is
+    /// read as an integer.
     fn read_other_scalar(&mut self, tag: u8) -> Result<Value<'a>, Error> {
         self.position += 1;
         Ok(match tag {
@@ -239,6 +241,7 @@ impl<'a> Cursor<'a> {
             })?,
 
             _ => {
+                // An integer's tag is part of its value.
                 self.position -= 1;
                 Value::int(self.read_int()?)
             }

@@ -193,6 +193,7 @@ impl<'a> ClassHierarchy<'a> {
             return exact;
         }
 
+        // The value may have any subclass. Collect them breadth first, up to a limit.
         let mut family = vec![class];
         for index in 0.. {
             let Some(parent) = family.get(index).filter(|_| index <= 4 * VARIANTS_MAX) else {

@@ -255,6 +255,8 @@ impl RustTypes<'_> {
             )
     }
 
+    /// Returns the source of the Rust struct `name` for a Java class, with its `Default`. `options`
+    /// are added to its `#[hessian]` attribute.
     fn write_struct(
         &mut self,
         class: &str,

@@ -194,6 +194,8 @@ impl<'a> RustTypes<'a> {
         }
     }
 
+    /// Maps a primitive or a JDK class that has a built-in Rust equivalent. Returns `None` for any
+    /// other class.
     fn map_jdk_type(&mut self, declared: &JavaTypeRef, class: &str) -> Option<MappedType> {
         let matches_class =
             |(primitive, boxed, _): &&(&str, &str, &str)| [*primitive, *boxed].contains(&class);
@@ -236,6 +238,8 @@ impl<'a> RustTypes<'a> {
         })
     }
 
+    /// Maps a declared Java type to Rust, and schedules the definition of the types that this
+    /// needs.
     fn map_type(&mut self, declared: &JavaTypeRef) -> MappedType {
         let class = declared.raw_name();
         if let Some(mapped) = self.map_jdk_type(declared, &class) {

@@ -95,6 +95,8 @@ fn write_method(
         format!(", {}: {rust}", names.claim_unique_name(name))
     };
 
+    // A streaming method takes an observer for its responses as its last parameter. If it also
+    // streams its requests, it returns an observer for those.
     let requests = method.result.as_ref().and_then(stream_observer_item_type);
     let responses = method.parameters.last().and_then(stream_observer_item_type);
     let (parameters, value) = match (requests, responses, count) {

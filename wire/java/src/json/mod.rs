@@ -49,6 +49,8 @@ impl JsonConversion<'_> {
     }
 }
 
+/// Converts a value to JSON. Types that JSON lacks become objects with a `$` key, as does a
+/// reference to an enclosing container.
 fn node_to_json<'v>(node: ValueRef<'v>, conversion: &mut JsonConversion<'v>) -> Json {
     if conversion
         .open_containers
@@ -176,40 +178,14 @@ fn jdk_object_to_json(class: &str, node: ValueRef<'_>) -> Option<Json> {
             Some(single_key_object("$integer", text.into()))
         }
         "java.util.UUID" => {
-            let high_bits = number("mostSigBits")? as u64;
-            let low_bits = number("leastSigBits")? as u64;
-            let high = high_bits >> 32;
-            let middle = high_bits >> 16 & 0xffff;
-            let low = high_bits & 0xffff;
-            let clock = low_bits >> 48;
-            let node = low_bits & 0xffff_ffff_ffff;
-            let text = format!("{high:08x}-{middle:04x}-{low:04x}-{clock:04x}-{node:012x}");
+            let text = format_uuid(
+                number("mostSigBits")? as u64,
+                number("leastSigBits")? as u64,
+            );
             Some(single_key_object("$uuid", text.into()))
         }
         "java.lang.StringBuilder" | "java.lang.StringBuffer" => {
-            let count = usize::try_from(number("count")?).ok()?;
-            let text = node.get("value")?;
-            // The content is Latin-1, or UTF-16 if `coder` is 1.
-            let bytes: Vec<u8> = match text.kind() {
-                Kind::Bytes(bytes) => bytes.to_vec(),
-                _ => text.as_str()?.chars().map(|c| c as u8).collect(),
-            };
-            let text: String = match number("coder") {
-                Some(1) => {
-                    let units = bytes.chunks_exact(2).take(count);
-                    let units: Vec<u16> = units
-                        .map(|unit| u16::from_le_bytes([unit[0], unit[1]]))
-                        .collect();
-                    String::from_utf16_lossy(&units)
-                }
-                Some(_) => bytes
-                    .iter()
-                    .take(count)
-                    .map(|byte| char::from(*byte))
-                    .collect(),
-                None => text.as_str()?.chars().take(count).collect(),
-            };
-            Some(text.into())
+            string_builder_text(node).map(Json::from)
         }
         "java.sql.Timestamp" | "java.sql.Date" | "java.sql.Time" => date("value", class),
         "com.caucho.hessian.io.CalendarHandle" => date("date", "java.util.Calendar"),
@@ -218,6 +194,43 @@ fn jdk_object_to_json(class: &str, node: ValueRef<'_>) -> Option<Json> {
             Some(single_key_object(key, text.into()))
         }
     }
+}
+
+fn format_uuid(high_bits: u64, low_bits: u64) -> String {
+    let high = high_bits >> 32;
+    let middle = high_bits >> 16 & 0xffff;
+    let low = high_bits & 0xffff;
+    let clock = low_bits >> 48;
+    let node = low_bits & 0xffff_ffff_ffff;
+    format!("{high:08x}-{middle:04x}-{low:04x}-{clock:04x}-{node:012x}")
+}
+
+/// Returns the text of a `StringBuilder` or a `StringBuffer`, which is the start of its buffer.
+fn string_builder_text(node: ValueRef<'_>) -> Option<String> {
+    let number = |name: &str| node.get(name)?.as_i64();
+    let count = usize::try_from(number("count")?).ok()?;
+    let text = node.get("value")?;
+
+    // The content is Latin-1, or UTF-16 if `coder` is 1. Without `coder`, it is already text.
+    let bytes: Vec<u8> = match text.kind() {
+        Kind::Bytes(bytes) => bytes.to_vec(),
+        _ => text.as_str()?.chars().map(|c| c as u8).collect(),
+    };
+    Some(match number("coder") {
+        Some(1) => {
+            let units = bytes.chunks_exact(2).take(count);
+            let units: Vec<u16> = units
+                .map(|unit| u16::from_le_bytes([unit[0], unit[1]]))
+                .collect();
+            String::from_utf16_lossy(&units)
+        }
+        Some(_) => bytes
+            .iter()
+            .take(count)
+            .map(|byte| char::from(*byte))
+            .collect(),
+        None => text.as_str()?.chars().take(count).collect(),
+    })
 }
 
 /// Maximum number of limbs of a `BigInteger` to format as decimal, because formatting takes
@@ -384,6 +397,7 @@ mod tests {
             super::to_value(&json, Some(class), &types).map(|(value, _)| value)
         };
 
+        // The declared types from the jar decide how each JSON value is converted.
         let text = r#"{"id": 7, "amount": 9.9, "status": "PAID", "created": 5, "lines": [{"sku": "A", "price": 1}]}"#;
         let expected = r#"{"$class":"com.shop.facade.Types$Order","id":7,"amount":{"$decimal":"9.9"},"status":{"$class":"com.shop.facade.Types$Status","name":"PAID"},"created":{"$date":5},"lines":[{"$class":"com.shop.facade.Types$Line","sku":"A","price":{"$decimal":"1"}}],"ext":{}}"#;
         assert_eq!(from_value(&convert(text).unwrap()).to_string(), expected);

@@ -166,6 +166,7 @@ pub(crate) fn parse_class_file(bytes: &[u8]) -> Option<ClassDeclaration> {
         ..ClassDeclaration::default()
     };
 
+    // Keep the enum constants, and the fields that Java serializes.
     for _ in 0..reader.read_u16()? {
         let field = Member::read(&mut reader, &constants)?;
         if field.flags & ENUM != 0 {
@@ -179,6 +180,7 @@ pub(crate) fn parse_class_file(bytes: &[u8]) -> Option<ClassDeclaration> {
         }
     }
 
+    // Keep an interface's methods, and the field values that the default constructor sets.
     for _ in 0..reader.read_u16()? {
         let method = Member::read(&mut reader, &constants)?;
         if class.is_interface && method.flags & (STATIC | SYNTHETIC) == 0 {
@@ -190,6 +192,7 @@ pub(crate) fn parse_class_file(bytes: &[u8]) -> Option<ClassDeclaration> {
         }
     }
 
+    // A generic signature has the supertypes with their type arguments, so it takes precedence.
     let signature = Attributes::read(&mut reader, &constants).and_then(|item| item.signature);
     if let Some(mut signature) = signature.map(SignatureParser)
         && let Some(parameters) = signature.read_type_parameters()

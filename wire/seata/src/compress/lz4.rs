@@ -89,6 +89,8 @@ pub(super) fn compress_frame(bytes: &[u8], out: &mut Vec<u8>) {
     let _ = writer.finish();
 }
 
+/// Decompresses a stream in the format of lz4-java's `LZ4BlockOutputStream`: blocks with a header
+/// and a checksum, up to an empty block that marks the end.
 pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionError> {
     let mut plain = Vec::new();
     let mut offset = 0;
@@ -111,35 +113,36 @@ pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionErro
             ])
         };
         let token = header[8];
-        let compressed = read_u32(9);
-        let length = read_u32(13);
+        let compressed_bytes = read_u32(9);
+        let plain_bytes = read_u32(13);
         let checksum = read_u32(17);
+        // The token holds the method in its high bits, and the largest block size in its low bits.
         let block_max = 1_u32 << (LEVEL_ZERO_BITS + (token & 0x0f));
         let method = token & 0xf0;
         let is_consistent = match method {
-            RAW => compressed == length,
-            LZ4 => (compressed == 0) == (length == 0),
+            RAW => compressed_bytes == plain_bytes,
+            LZ4 => (compressed_bytes == 0) == (plain_bytes == 0),
             _ => false,
         };
-        if !is_consistent || length > block_max {
+        if !is_consistent || plain_bytes > block_max {
             return Err(error(Lz4ErrorKind::Head {
                 token,
-                compressed,
-                plain: length,
+                compressed: compressed_bytes,
+                plain: plain_bytes,
             })
             .into());
         }
 
-        if length == 0 {
+        if plain_bytes == 0 {
             return Ok(plain);
         }
 
         let start = plain.len();
-        let end = start + length as usize;
+        let end = start + plain_bytes as usize;
         if end > BODY_BYTES_MAX {
             return Err(CompressionError::TooLarge);
         }
-        let Some(content) = rest[HEADER_BYTES..].get(..compressed as usize) else {
+        let Some(content) = rest[HEADER_BYTES..].get(..compressed_bytes as usize) else {
             return Err(error(Lz4ErrorKind::Short).into());
         };
 
@@ -148,7 +151,7 @@ pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionErro
         } else {
             plain.resize(end, 0);
             let result = lz4_flex::block::decompress_into(content, &mut plain[start..]);
-            if !matches!(result, Ok(bytes) if bytes == length as usize) {
+            if !matches!(result, Ok(bytes) if bytes == plain_bytes as usize) {
                 return Err(error(Lz4ErrorKind::Broken).into());
             }
         }
@@ -156,7 +159,7 @@ pub(super) fn decompress_blocks(bytes: &[u8]) -> Result<Vec<u8>, CompressionErro
         if XxHash32::oneshot(SEED, &plain[start..]) & CHECKSUM_BITS != checksum & CHECKSUM_BITS {
             return Err(error(Lz4ErrorKind::Checksum).into());
         }
-        offset += HEADER_BYTES + compressed as usize;
+        offset += HEADER_BYTES + compressed_bytes as usize;
     }
 }
 
@@ -205,6 +208,7 @@ mod tests {
         assert!(valid.len() * 10 < plain.len());
         assert_eq!(decompress_blocks(&valid).unwrap(), plain);
 
+        // Returns the offset and the kind of the error after a change to the valid stream.
         let problem = |corrupt: &dyn Fn(&mut Vec<u8>)| {
             let mut bytes = valid.clone();
             corrupt(&mut bytes);
@@ -229,6 +233,7 @@ mod tests {
             (0, Lz4ErrorKind::Checksum)
         );
 
+        // An unknown method in the token, and a length beyond the block size.
         assert!(matches!(
             problem(&|bytes| bytes[8] = 0x36).1,
             Lz4ErrorKind::Head { token: 0x36, .. }

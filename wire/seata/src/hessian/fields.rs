@@ -41,6 +41,8 @@ pub(super) struct MessageFields {
 }
 
 impl MessageFields {
+    /// Reads the value of the Java field named `field`. One struct collects the fields of all
+    /// message classes.
     pub(super) fn read_field(
         &mut self,
         d: &mut Decoder<'_>,

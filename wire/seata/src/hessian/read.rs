@@ -51,21 +51,22 @@ pub(super) fn read_messages(
     Ok(messages)
 }
 
+/// Reads a message object. Also returns which of Seata's Java packages its class is in.
 fn read_message(
     d: &mut Decoder<'_>,
     nesting: IsNested,
 ) -> Result<(Message, JavaPackage), HessianError> {
     let offset = d.position();
-    let class_error = |class_error: &str| HessianError::Class {
+    let class_error = |class: &str| HessianError::Class {
         offset,
-        class: class_error.to_owned(),
+        class: class.to_owned(),
     };
     let Some(head) = d.object_begin()? else {
         return Err(class_error(""));
     };
 
     let full_name = d.class_name(head).into_owned();
-    let (names, rest) =
+    let (package, rest) =
         JavaPackage::split_package(&full_name).ok_or_else(|| class_error(&full_name))?;
     let simple_name = rest
         .strip_prefix(TRANSACTION_PACKAGE)
@@ -88,13 +89,15 @@ fn read_message(
         message,
         Message::Merge { .. } | Message::MergeResult(_) | Message::BatchResult { .. }
     );
+    // A merged message cannot contain another.
     if is_merged && nesting == IsNested::Yes {
         Err(class_error(&full_name))
     } else {
-        Ok((message, names))
+        Ok((message, package))
     }
 }
 
+/// Builds the message of the Java class with this simple name. Returns `None` for an unknown class.
 fn message_from_fields(
     class: &str,
     mut fields: MessageFields,

@@ -49,7 +49,86 @@ fn decode_named_message(
     }
 }
 
+/// Decodes the message with this simple class name. Returns `None` for an unknown name, and for a
+/// merged message unless `may_be_merged` is set.
 fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult<Option<Message>> {
+    let message = if may_be_merged && let Some(merged) = decode_merged_message(name, content)? {
+        Some(merged)
+    } else if name.starts_with("Global") {
+        decode_global_message(name, content)?
+    } else {
+        decode_branch_or_connection_message(name, content)?
+    };
+    Ok(message)
+}
+
+/// Decodes a message about a branch, or about the client's registration and resources.
+fn decode_branch_or_connection_message(name: &str, content: &[u8]) -> ReadResult<Option<Message>> {
+    Ok(Some(match name {
+        "BranchCommitRequest" => {
+            Message::BranchCommit(branch_end_from_proto(decode_superclass(name, content)?)?)
+        }
+        "BranchCommitResponse" => {
+            Message::BranchCommitResult(branch_ended_from_proto(decode_superclass(name, content)?)?)
+        }
+        "BranchRollbackRequest" => {
+            Message::BranchRollback(branch_end_from_proto(decode_superclass(name, content)?)?)
+        }
+        "BranchRollbackResponse" => Message::BranchRollbackResult(branch_ended_from_proto(
+            decode_superclass(name, content)?,
+        )?),
+
+        "BranchRegisterRequest" => {
+            Message::BranchRegister(branch_register_from_proto(decode_proto(name, content)?)?)
+        }
+        "BranchRegisterResponse" => {
+            let proto: shapes::BranchRegisterResult = decode_proto(name, content)?;
+            Message::BranchRegisterResult {
+                outcome: outcome_from_proto(proto.response)?,
+                branch_id: proto.branch_id,
+            }
+        }
+        "BranchReportRequest" => {
+            Message::BranchReport(branch_report_from_proto(decode_proto(name, content)?)?)
+        }
+        "BranchReportResponse" => Message::BranchReportResult(outcome_from_proto(Some(
+            decode_superclass(name, content)?,
+        ))?),
+
+        "UndoLogDeleteRequest" => {
+            let proto: shapes::UndoLogDelete = decode_proto(name, content)?;
+            Message::UndoLogDelete {
+                branch_type: decode_branch_type(proto.branch_type)?,
+                resource_id: proto.resource_id,
+                save_days: i16::try_from(proto.save_days).map_err(|_| ProtobufError::Value {
+                    what: "number of days",
+                    number: proto.save_days,
+                })?,
+            }
+        }
+
+        "RegisterTMRequest" => {
+            Message::RegisterTm(identify_from_proto(decode_superclass(name, content)?))
+        }
+        "RegisterTMResponse" => {
+            Message::RegisterTmResult(identified_from_proto(decode_superclass(name, content)?))
+        }
+        "RegisterRMRequest" => {
+            let proto: shapes::RegisterRm = decode_proto(name, content)?;
+            Message::RegisterRm {
+                identify: identify_from_proto(proto.identify.unwrap_or_default()),
+                resource_ids: proto.resource_ids,
+            }
+        }
+        "RegisterRMResponse" => {
+            Message::RegisterRmResult(identified_from_proto(decode_superclass(name, content)?))
+        }
+        _ => return Ok(None),
+    }))
+}
+
+/// Decodes a message about a global transaction or a global lock.
+fn decode_global_message(name: &str, content: &[u8]) -> ReadResult<Option<Message>> {
     Ok(Some(match name {
         "GlobalBeginRequest" => {
             let shapes::GlobalBegin {
@@ -70,19 +149,6 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
                 extra_data: proto.extra_data,
             }
         }
-
-        "BranchCommitRequest" => {
-            Message::BranchCommit(branch_end_from_proto(decode_superclass(name, content)?)?)
-        }
-        "BranchCommitResponse" => {
-            Message::BranchCommitResult(branch_ended_from_proto(decode_superclass(name, content)?)?)
-        }
-        "BranchRollbackRequest" => {
-            Message::BranchRollback(branch_end_from_proto(decode_superclass(name, content)?)?)
-        }
-        "BranchRollbackResponse" => Message::BranchRollbackResult(branch_ended_from_proto(
-            decode_superclass(name, content)?,
-        )?),
 
         "GlobalCommitRequest" => {
             Message::GlobalCommit(xid_from_proto(decode_superclass(name, content)?))
@@ -121,23 +187,6 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
             Message::GlobalReportResult(outcome, status)
         }
 
-        "BranchRegisterRequest" => {
-            Message::BranchRegister(branch_register_from_proto(decode_proto(name, content)?)?)
-        }
-        "BranchRegisterResponse" => {
-            let proto: shapes::BranchRegisterResult = decode_proto(name, content)?;
-            Message::BranchRegisterResult {
-                outcome: outcome_from_proto(proto.response)?,
-                branch_id: proto.branch_id,
-            }
-        }
-        "BranchReportRequest" => {
-            Message::BranchReport(branch_report_from_proto(decode_proto(name, content)?)?)
-        }
-        "BranchReportResponse" => Message::BranchReportResult(outcome_from_proto(Some(
-            decode_superclass(name, content)?,
-        ))?),
-
         "GlobalLockQueryRequest" => Message::GlobalLockQuery(branch_register_from_proto(
             decode_superclass(name, content)?,
         )?),
@@ -148,48 +197,25 @@ fn decode_message(name: &str, content: &[u8], may_be_merged: bool) -> ReadResult
                 lockable: proto.lockable,
             }
         }
+        _ => return Ok(None),
+    }))
+}
 
-        "UndoLogDeleteRequest" => {
-            let proto: shapes::UndoLogDelete = decode_proto(name, content)?;
-            Message::UndoLogDelete {
-                branch_type: decode_branch_type(proto.branch_type)?,
-                resource_id: proto.resource_id,
-                save_days: i16::try_from(proto.save_days).map_err(|_| ProtobufError::Value {
-                    what: "number of days",
-                    number: proto.save_days,
-                })?,
-            }
-        }
-
-        "RegisterTMRequest" => {
-            Message::RegisterTm(identify_from_proto(decode_superclass(name, content)?))
-        }
-        "RegisterTMResponse" => {
-            Message::RegisterTmResult(identified_from_proto(decode_superclass(name, content)?))
-        }
-        "RegisterRMRequest" => {
-            let proto: shapes::RegisterRm = decode_proto(name, content)?;
-            Message::RegisterRm {
-                identify: identify_from_proto(proto.identify.unwrap_or_default()),
-                resource_ids: proto.resource_ids,
-            }
-        }
-        "RegisterRMResponse" => {
-            Message::RegisterRmResult(identified_from_proto(decode_superclass(name, content)?))
-        }
-
-        "MergedWarpMessage" if may_be_merged => {
+/// Decodes a message that contains other messages.
+fn decode_merged_message(name: &str, content: &[u8]) -> ReadResult<Option<Message>> {
+    Ok(Some(match name {
+        "MergedWarpMessage" => {
             let proto = decode_merged(name, content)?;
             Message::Merge {
                 messages: decode_nested_messages(proto.messages)?,
                 ids: proto.ids,
             }
         }
-        "MergedResultMessage" if may_be_merged => {
+        "MergedResultMessage" => {
             let proto = decode_merged(name, content)?;
             Message::MergeResult(decode_nested_messages(proto.messages)?)
         }
-        "BatchResultMessage" if may_be_merged => {
+        "BatchResultMessage" => {
             let proto = decode_merged(name, content)?;
             Message::BatchResult {
                 messages: decode_nested_messages(proto.messages)?,

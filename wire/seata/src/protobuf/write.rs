@@ -27,6 +27,7 @@ fn full_name(names: JavaPackage, name: &str) -> String {
 
 /// Returns a message's name and its protobuf encoding.
 fn encode_message(names: JavaPackage, message: &Message) -> (&'static str, Vec<u8>) {
+    // Each Java superclass is a nested message. The innermost one holds the type code.
     let base = AbstractMessage {
         kind: type_code(message).into(),
     };

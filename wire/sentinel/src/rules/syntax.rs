@@ -56,6 +56,7 @@ fn to_strict_json(text: &str) -> Vec<u8> {
         }
 
         position += 1;
+        // Skip a string, whose content must not be changed.
         if byte == b'"' {
             while let Some(&byte) = bytes.get(position) {
                 position += if byte == b'\\' { 2 } else { 1 };

@@ -94,6 +94,8 @@ fn the_export_of_the_dashboard_is_converted() {
             entity[name] = value.clone();
         }
 
+        // The rules may be given as the dashboard's whole response, as its data, or under their
+        // kind.
         let response = json!({"success": true, "code": 0, "msg": "success", "data": [entity]});
         let expected = json!({ kind.name(): [expected] });
         assert_eq!(read_rule_file(&response.to_string()), Ok(expected.clone()));

@@ -29,36 +29,16 @@ pub(super) async fn maintain_provider_list(
 ) {
     let lists = || shared.lists.lock();
 
-    let publish = async |records: Vec<Record>| {
-        // A provider that has registered at both levels appears once.
-        let mut providers = BTreeMap::new();
-        for record in records {
-            if let Some(provider) = resolve_provider(record).await {
-                providers
-                    .entry((provider.addr, provider.binding()))
-                    .or_insert(provider);
-            }
-        }
+    let publish = async |records| publish_providers(&shared, &subject, records).await;
 
-        let providers: Arc<[Provider]> = providers.into_values().collect();
-        if providers.iter().any(Provider::prefers_fastjson2) {
-            shared.has_seen_fastjson2.send_replace(true);
-        }
-
-        if let Some(list) = lists().get_mut(&subject)
-            && (!std::mem::replace(&mut list.has_list, true) || *list.sender.borrow() != providers)
-        {
-            list.sender.send_replace(providers);
-        }
-    };
-
-    let update = async {
+    let follow_registry = async {
         match &subject {
             Subject::Service(name) => {
                 let governance = lists().get(&subject).map(|list| list.governance.clone());
                 let governance = governance.unwrap_or_default();
                 follow_service(&shared, ServiceKey::parse(name), &governance, publish).await;
             }
+            // Each instance of the application is a REST provider.
             #[cfg(feature = "rest")]
             Subject::Application(name) => {
                 let mut instances = shared.store.instances(name);
@@ -77,7 +57,7 @@ pub(super) async fn maintain_provider_list(
         }
     };
 
-    let unused = async {
+    let remove_when_unused = async {
         loop {
             list.closed().await;
             // A new consumer subscribes while it holds this lock.
@@ -89,8 +69,34 @@ pub(super) async fn maintain_provider_list(
     };
 
     tokio::select! {
-        _ = unused => {}
-        () = update => {}
+        _ = remove_when_unused => {}
+        () = follow_registry => {}
+    }
+}
+
+/// Resolves `records`, and sends the result to the consumers of `subject` if it is the first list
+/// or has changed.
+async fn publish_providers(shared: &RegistryState, subject: &Subject, records: Vec<Record>) {
+    // A provider that has registered at both levels appears once.
+    let mut providers = BTreeMap::new();
+    for record in records {
+        if let Some(provider) = resolve_provider(record).await {
+            providers
+                .entry((provider.addr, provider.binding()))
+                .or_insert(provider);
+        }
+    }
+
+    let providers: Arc<[Provider]> = providers.into_values().collect();
+    if providers.iter().any(Provider::prefers_fastjson2) {
+        shared.has_seen_fastjson2.send_replace(true);
+    }
+
+    if let Some(list) = shared.lists.lock().get_mut(subject) {
+        let is_first = !std::mem::replace(&mut list.has_list, true);
+        if is_first || *list.sender.borrow() != providers {
+            list.sender.send_replace(providers);
+        }
     }
 }
 
@@ -127,39 +133,45 @@ fn offers_service(record: &Record, service: ServiceKey<'_>) -> bool {
         && record.get("enabled") != "false"
 }
 
+/// Discovers the providers of a service, applies the governance rules and publishes the result.
+/// This repeats whenever something changes in the registry, and never returns.
 async fn follow_service(
     shared: &RegistryState,
     service: ServiceKey<'_>,
     governance: &watch::Sender<Governance>,
     publish: impl AsyncFn(Vec<Record>),
 ) {
+    // Interface-level discovery lists the providers directly. Application-level discovery maps the
+    // interface to applications, and follows their instances.
     let levels = shared.options.levels;
     let mut providers = (levels != Levels::Application).then(|| shared.store.providers(service));
     let mut mapping =
         (levels != Levels::Interface).then(|| shared.store.mapping(service.interface));
     let mut instances: BTreeMap<String, Box<dyn Feed<Vec<Record>>>> = BTreeMap::new();
     // These references keep the metadata in the cache.
-    let mut in_use = Vec::new();
+    let mut metadata_in_use = Vec::new();
     let mut has_published = false;
     let mut rule_feeds = RuleFeeds::default();
 
     loop {
-        let listed = providers
+        // A feed yields `None` until the registry has responded. A disabled level counts as empty.
+        let interface_records = providers
             .as_mut()
             .map_or(Some(Vec::new()), |providers| providers.current());
-        let names = mapping
+        let applications = mapping
             .as_mut()
             .map_or(Some(String::new()), |mapping| mapping.current());
 
         let mut round = DiscoveryRound {
-            is_complete: listed.is_some() && names.is_some(),
-            records: listed.unwrap_or_default(),
+            is_complete: interface_records.is_some() && applications.is_some(),
+            records: interface_records.unwrap_or_default(),
             ..DiscoveryRound::default()
         };
 
-        let names = names.unwrap_or_default();
-        instances.retain(|followed, _| mapped_applications(&names).any(|name| name == followed));
-        for name in mapped_applications(&names) {
+        let applications = applications.unwrap_or_default();
+        instances
+            .retain(|followed, _| mapped_applications(&applications).any(|name| name == followed));
+        for name in mapped_applications(&applications) {
             let feed = instances
                 .entry(name.to_owned())
                 .or_insert_with(|| shared.store.instances(name));
@@ -179,6 +191,8 @@ async fn follow_service(
         // The first list must not be empty only because a part of the registry has not responded.
         has_published |= !round.records.is_empty() || round.is_complete && !round.has_failed;
 
+        // Override rules can change or disable a provider. The consumers route with the other
+        // rules.
         let consumer = consumer_parameters(shared, service, &round.records);
         let rules = rule_feeds.current(shared, service, &round.records).await;
         for record in &mut round.records {
@@ -193,7 +207,7 @@ async fn follow_service(
         if has_published {
             publish(round.records).await;
         }
-        in_use.splice(.., round.metadata);
+        metadata_in_use.splice(.., round.metadata);
 
         let feeds = providers
             .iter_mut()
@@ -204,15 +218,13 @@ async fn follow_service(
             .chain(rule_feeds.changes())
             .collect();
 
-        let _ = timeout(
-            if round.has_failed {
-                RETRY_AFTER
-            } else {
-                Duration::MAX
-            },
-            any_of(changes),
-        )
-        .await;
+        // Wait for the next change. After a failure, also retry when nothing changes.
+        let wait_max = if round.has_failed {
+            RETRY_AFTER
+        } else {
+            Duration::MAX
+        };
+        let _ = timeout(wait_max, any_of(changes)).await;
     }
 }
 
@@ -236,6 +248,7 @@ impl DiscoveryRound {
         application: &str,
         instances: &[Record],
     ) {
+        // Instances with the same revision have the same metadata, which is loaded only once.
         let mut revisions: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
         // The revision of an instance without services is 0.
         for instance in instances

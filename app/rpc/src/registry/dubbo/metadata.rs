@@ -144,6 +144,7 @@ pub(super) async fn fetch_metadata(
         return serde_json::from_str(&json).map_err(MetadataError::Invalid);
     }
 
+    // Otherwise the instance runs a metadata service, whose port and protocol are in its record.
     let url: Json = serde_json::from_str(instance.get(SERVICE_URL)).unwrap_or_default();
     let service = Record {
         host: instance.host.clone(),
@@ -161,6 +162,7 @@ pub(super) async fn fetch_metadata(
         .await
         .ok_or(MetadataError::UnsupportedProtocol)?;
 
+    // The group of that service is the application's name.
     let options = ConsumerOptions {
         version: VERSION.to_owned(),
         unique_id: application.to_owned(),

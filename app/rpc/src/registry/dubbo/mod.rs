@@ -142,20 +142,21 @@ impl DubboRegistry {
         )
     }
 
+    /// Validates the options, and creates the registry on the store that `store` starts.
     fn new(
         store: impl FnOnce(&Workers) -> Box<dyn Store>,
         options: DubboOptions,
     ) -> Result<Self, SetupError> {
-        let url = options.application.clone();
+        let application = options.application.clone();
         let invalid = |reason: &str| {
             Err(SetupError::Address {
-                url: url.clone(),
+                url: application.clone(),
                 problem: reason.to_owned(),
             })
         };
 
-        if url.is_empty()
-            || !url
+        if application.is_empty()
+            || !application
                 .chars()
                 .all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
         {
@@ -168,7 +169,7 @@ impl DubboRegistry {
         }
 
         let workers = Workers::shared().map_err(|error| SetupError::Io {
-            addr: url.clone(),
+            addr: application.clone(),
             error,
         })?;
         let shared = Arc::new(RegistryState {

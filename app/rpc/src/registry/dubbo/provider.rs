@@ -56,6 +56,7 @@ impl RegistryState {
         let mut exports = self.exported.0.lock();
         let export = exports.entry(address.clone()).or_default();
         change(&mut export.services);
+        // Dropping the export also deregisters the instance.
         if export.services.is_empty() {
             exports.remove(address);
             return;
@@ -65,6 +66,7 @@ impl RegistryState {
         let protocol = self.options.binding.scheme();
         let port = address.1;
 
+        // The revision is a hash of the services, so instances with the same services share it.
         let revision = format!(
             "{:x}",
             md5::compute(json!([application, export.services]).to_string())
@@ -76,7 +78,8 @@ impl RegistryState {
         };
         let metadata = LOCAL_METADATA.insert(application, &revision, metadata);
 
-        let url = json!({"protocol": protocol, "port": port.to_string(), "version": VERSION, "dubbo": "2.0.2", "prefer.serialization": "hessian2"});
+        // Tell consumers how to reach the metadata service of this instance.
+        let metadata_service_url = json!({"protocol": protocol, "port": port.to_string(), "version": VERSION, "dubbo": "2.0.2", "prefer.serialization": "hessian2"});
         let parameters = [
             (REVISION, revision),
             (STORAGE, "local".to_owned()),
@@ -84,7 +87,7 @@ impl RegistryState {
                 "timestamp",
                 export.start_ms.get_or_insert_with(unix_ms).to_string(),
             ),
-            (SERVICE_URL, url.to_string()),
+            (SERVICE_URL, metadata_service_url.to_string()),
             (
                 ENDPOINTS,
                 json!([{"port": port, "protocol": protocol}]).to_string(),
@@ -170,6 +173,8 @@ impl RegistryState {
 }
 
 impl Registrar for DubboRegistry {
+    /// Registers a service, and starts a task that keeps its entry up to date until the returned
+    /// publication is dropped.
     fn publish_listing(
         &self,
         service: &str,
@@ -180,14 +185,14 @@ impl Registrar for DubboRegistry {
         let shared = &self.shared;
         let mut parameters = shared.service_parameters(ServiceKey::parse(service), announcement);
         let follows_peers = has_fastjson2 && !parameters.contains_key(PREFERENCE);
-        let accepted = if has_fastjson2 {
+        let serializations = if has_fastjson2 {
             "hessian2,fastjson2"
         } else {
             "hessian2"
         };
         parameters
             .entry(PREFERENCE.to_owned())
-            .or_insert(accepted.to_owned());
+            .or_insert(serializations.to_owned());
 
         let entry = Arc::new(ServiceEntry {
             shared: shared.clone(),

@@ -150,8 +150,10 @@ pub(super) fn create_request(path: &str, data: Vec<u8>, flags: i32) -> Request {
     })
 }
 
+/// Keeps a session open until it is stopped, and tries the ensemble's servers in turn. A new
+/// connection resumes the previous session unless that has expired.
 async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
-    let fresh = ConnectRequest {
+    let new_session = ConnectRequest {
         timeout_ms: ensemble
             .session_timeout
             .as_millis()
@@ -160,15 +162,16 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
         password: Buffer(vec![0; 16]),
         ..ConnectRequest::default()
     };
-    let mut session = fresh.clone();
+    let mut session = new_session.clone();
     let mut last_error = String::new();
 
     let first = diwan_core_random::random() as usize % ensemble.servers.len().max(1);
     for server in ensemble.servers.iter().cycle().skip(first) {
         let connected = timeout(REQUEST_TIMEOUT, SessionLink::open(server, &session, shared)).await;
         let error = match connected.unwrap_or_else(|_| Err("no connection in time".to_owned())) {
+            // ZooKeeper reports an expired session by granting no timeout.
             Ok((_, granted)) if granted.timeout_ms <= 0 => {
-                session = fresh.clone();
+                session = new_session.clone();
                 "the session has expired".to_owned()
             }
             Ok((mut link, granted)) => {
@@ -182,6 +185,7 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
         if shared.lock().is_stopping {
             return;
         }
+        // Do not repeat the same warning.
         if std::mem::replace(&mut last_error, error) != last_error {
             tracing::warn!(
                 server,
@@ -191,6 +195,23 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
         }
 
         sleep(RECONNECT_DELAY).await;
+    }
+}
+
+impl SharedSession {
+    /// Schedules a read for each watch that a change of the node at `path` affects.
+    fn schedule_reads_after_change(&self, path: &str) {
+        let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
+        let views = [WatchKind::Data, WatchKind::Names, WatchKind::Children]
+            .map(|view| (path.to_owned(), view));
+        let state = &mut *self.lock();
+        let watched = views
+            .into_iter()
+            .chain([(parent.to_owned(), WatchKind::Children)]);
+        let watched = watched.filter(|key| state.watches.contains_key(key));
+        state
+            .agenda
+            .extend(watched.map(|(path, view)| Work::Read(path, view)));
     }
 }
 
@@ -271,6 +292,7 @@ impl<'s> SessionLink<'s> {
                 return self.call(&Request::Close).await.map(drop);
             }
 
+            // Pending writes and reads come first, then the requests of callers.
             if let Some(work) = work {
                 let result = match &work {
                     Work::Write(path) => self.sync_ephemeral_node(path).await,
@@ -297,6 +319,7 @@ impl<'s> SessionLink<'s> {
                 continue;
             }
 
+            // With nothing to do, wait for work, a watch event or the next ping.
             let shared = self.shared;
             let ping_interval = self.ping_interval;
             let woken = tokio::select! {
@@ -328,17 +351,7 @@ impl<'s> SessionLink<'s> {
             ) {
                 (ServerPacket::Event(event), _) => {
                     self.cached.remove(&event.path);
-                    let parent = event.path.rsplit_once('/').map_or("", |(parent, _)| parent);
-                    let views = [WatchKind::Data, WatchKind::Names, WatchKind::Children]
-                        .map(|view| (event.path.clone(), view));
-                    let state = &mut *self.shared.lock();
-                    let watched = views
-                        .into_iter()
-                        .chain([(parent.to_owned(), WatchKind::Children)]);
-                    let watched = watched.filter(|key| state.watches.contains_key(key));
-                    state
-                        .agenda
-                        .extend(watched.map(|(path, view)| Work::Read(path, view)));
+                    self.shared.schedule_reads_after_change(&event.path);
                 }
                 (ServerPacket::Reply(header), Some(request)) => {
                     outcome = Some(match header.code() {
@@ -383,18 +396,21 @@ impl<'s> SessionLink<'s> {
 
     /// Makes an ephemeral node agree with the state. The outer error is that of the connection.
     async fn sync_ephemeral_node(&mut self, path: &str) -> Result<Result<(), ErrorCode>, String> {
-        let wanted = self
+        // `None` means that the node must not exist.
+        let desired_data = self
             .shared
             .lock()
             .nodes
             .get(path)
             .map(|(_, data)| data.clone());
-        let owned = path.to_owned();
+        let owned_path = path.to_owned();
+        // Version -1 matches any version of the node.
         let version = -1;
 
+        // `None` means that the node does not exist.
         let is_owned_by_session = match self
             .call(&Request::Exists(PathRequest {
-                path: owned.clone(),
+                path: owned_path.clone(),
                 watch: false,
             }))
             .await?
@@ -404,14 +420,14 @@ impl<'s> SessionLink<'s> {
         };
 
         let delete = Request::Delete(DeleteRequest {
-            path: owned.clone(),
+            path: owned_path.clone(),
             version,
         });
-        let final_request = match (wanted, is_owned_by_session) {
+        let final_request = match (desired_data, is_owned_by_session) {
             (None, Some(true)) => delete,
             (None, _) => return Ok(Ok(())),
             (Some(data), Some(true)) => Request::SetData(SetDataRequest {
-                path: owned,
+                path: owned_path,
                 data: Buffer(data),
                 version,
             }),
@@ -454,32 +470,10 @@ impl<'s> SessionLink<'s> {
             Ok(Response::Children(names, _)) if view == WatchKind::Names => {
                 nodes.extend(names.into_iter().map(|name| (name, Arc::default())))
             }
-            Ok(Response::Children(names, _)) => {
-                for name in names {
-                    let child = format!("{path}/{name}");
-                    if !self.cached.contains_key(&child) {
-                        let Ok(Response::Data(data, _)) =
-                            self.call(&Request::GetData(watching(&child))).await?
-                        else {
-                            continue;
-                        };
-                        // An event that has arrived with the response may have outdated it.
-                        if self
-                            .shared
-                            .lock()
-                            .agenda
-                            .contains(&Work::Read(path.to_owned(), view))
-                        {
-                            nodes.insert(name, data.0.into());
-                            continue;
-                        }
-                        self.cached.insert(child.clone(), data.0.into());
-                    }
-                    nodes.extend(self.cached.get(&child).map(|data| (name, data.clone())));
-                }
-            }
+            Ok(Response::Children(names, _)) => nodes = self.read_children(path, names).await?,
             // Only `exists` can watch a node that does not exist.
             Ok(_) | Err(ErrorCode::NO_NODE) => {
+                // If it has been created in the meantime, read it again.
                 if self.call(&Request::Exists(watching(path))).await?.is_ok() {
                     self.shared
                         .lock()
@@ -495,5 +489,32 @@ impl<'s> SessionLink<'s> {
             sender.send_if_modified(|current| current.replace(nodes) != *current);
         }
         Ok(Ok(()))
+    }
+
+    /// Returns the data of the children `names` of `path`. Reads and watches those that are not cached.
+    async fn read_children(&mut self, path: &str, names: Vec<String>) -> Result<Nodes, String> {
+        let mut nodes = Nodes::new();
+        for name in names {
+            let child = format!("{path}/{name}");
+            if !self.cached.contains_key(&child) {
+                let request = Request::GetData(PathRequest {
+                    path: child.clone(),
+                    watch: true,
+                });
+                let Ok(Response::Data(data, _)) = self.call(&request).await? else {
+                    continue;
+                };
+
+                // An event that has arrived with the response may have outdated it.
+                let reread = Work::Read(path.to_owned(), WatchKind::Children);
+                if self.shared.lock().agenda.contains(&reread) {
+                    nodes.insert(name, data.0.into());
+                    continue;
+                }
+                self.cached.insert(child.clone(), data.0.into());
+            }
+            nodes.extend(self.cached.get(&child).map(|data| (name, data.clone())));
+        }
+        Ok(nodes)
     }
 }

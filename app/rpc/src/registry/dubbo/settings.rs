@@ -50,14 +50,14 @@ impl DubboSettings {
         }
 
         let protocol = self.protocol.as_deref().unwrap_or("dubbo");
-        let unknown = || {
+        let unknown_protocol = || {
             invalid(
                 protocol,
                 "dubbo.protocol must be dubbo, or tri with the feature `triple`".into(),
             )
         };
         let options = DubboOptions {
-            binding: Binding::from_scheme(protocol).ok_or_else(unknown)?,
+            binding: Binding::from_scheme(protocol).ok_or_else(unknown_protocol)?,
             ..DubboOptions::new(application)
         };
 
@@ -65,18 +65,18 @@ impl DubboSettings {
             Some(("zookeeper", _)) => DubboRegistry::zookeeper(self.registry.parse()?, options)?,
             #[cfg(feature = "nacos")]
             Some(("nacos", _)) => {
-                let failed = |error: diwan_app_nacos::NacosError| {
+                let nacos_error = |error: diwan_app_nacos::NacosError| {
                     invalid("dubbo.registry", error.to_string())
                 };
                 let mut nacos: diwan_app_nacos::NacosOptions =
-                    self.registry.parse().map_err(failed)?;
+                    self.registry.parse().map_err(nacos_error)?;
                 nacos.login = self
                     .username
                     .clone()
                     .map(|name| (name, self.password.clone()));
                 application.clone_into(&mut nacos.application);
                 DubboRegistry::nacos(
-                    &diwan_app_nacos::NacosClient::start(nacos).map_err(failed)?,
+                    &diwan_app_nacos::NacosClient::start(nacos).map_err(nacos_error)?,
                     options,
                 )?
             }

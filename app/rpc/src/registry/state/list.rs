@@ -128,6 +128,8 @@ impl ServiceList {
         }
     }
 
+    /// Replaces one segment of the list with a newer version. Until the list has settled after
+    /// connecting, `rule` holds back a list that has lost too many addresses.
     pub(super) fn push(
         &mut self,
         segment: &str,
@@ -147,9 +149,9 @@ impl ServiceList {
         let list: Instances = unique.into_iter().cloned().collect();
         self.hidden_until = None;
 
-        let kept = self.accepted.as_deref().map(count_addresses);
-        let came = count_addresses(&list);
-        let hold_time = rule.hold_duration(kept, came);
+        let accepted_count = self.accepted.as_deref().map(count_addresses);
+        let pushed_count = count_addresses(&list);
+        let hold_time = rule.hold_duration(accepted_count, pushed_count);
         if self.settled || hold_time.is_zero() {
             self.settled = true;
             self.held = None;
@@ -157,14 +159,18 @@ impl ServiceList {
             return PushOutcome::Taken;
         }
 
+        // Further pushes replace the held list, but do not extend its deadline.
         let until = self
             .held
             .as_ref()
             .map_or(now + hold_time, |(_, until)| *until);
         let was_held = self.held.is_some();
         self.held = Some((list, until));
-        match kept {
-            Some(kept) if !was_held => PushOutcome::HeldBack { kept, came },
+        match accepted_count {
+            Some(accepted_count) if !was_held => PushOutcome::HeldBack {
+                kept: accepted_count,
+                came: pushed_count,
+            },
             _ => PushOutcome::Waits,
         }
     }

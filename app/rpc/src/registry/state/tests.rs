@@ -303,6 +303,7 @@ fn deregistration_ends_on_confirmation_or_disconnect() {
         [(RegistId("a".to_owned()), true)]
     );
 
+    // A disconnect ends a pending deregistration without confirmation.
     harness.unregister("b");
     harness.requests();
     harness.state.on_disconnected();
@@ -311,6 +312,7 @@ fn deregistration_ends_on_confirmation_or_disconnect() {
         [(RegistId("b".to_owned()), false)]
     );
 
+    // So does a deregistration while disconnected, and nothing is sent after reconnecting.
     harness.unregister("c");
     assert_eq!(
         harness.state.take_ended(),
@@ -320,6 +322,7 @@ fn deregistration_ends_on_confirmation_or_disconnect() {
     assert_eq!(harness.requests(), []);
     assert_eq!(harness.state.publisher_count(), 0);
 
+    // An unknown ID ends immediately.
     harness.unregister("nobody");
     assert_eq!(
         harness.state.take_ended(),
@@ -426,6 +429,7 @@ fn a_list_that_loses_too_much_after_a_reconnect_is_held_back() {
         (2, 9, true),
         (0, 0, true),
     ] {
+        // Establish the first list.
         let mut harness = Harness::new();
         harness.subscribe();
         harness.connect();
@@ -435,6 +439,7 @@ fn a_list_that_loses_too_much_after_a_reconnect_is_held_back() {
         harness.advance_ms(1000);
         assert_eq!(harness.delivered_list(), Some(old.clone()));
 
+        // The first push after a reconnect is delivered only if it is applied and has changed.
         harness.state.on_disconnected();
         harness.connect();
         harness.push(2, new.clone());
@@ -451,6 +456,7 @@ fn a_list_that_loses_too_much_after_a_reconnect_is_held_back() {
         };
         assert!(harness.events().contains(&held));
 
+        // A list that was held back applies after 30 seconds.
         harness.advance_ms(29_999);
         assert_eq!(harness.delivered_list(), None);
         harness.advance_ms(1);
@@ -548,6 +554,7 @@ fn zero_hold_time_applies_every_list_immediately() {
 
 #[test]
 fn snapshot_is_used_if_no_list_arrives_in_time() {
+    // The registry does not respond, so the snapshot applies after one second.
     let snapshot = BTreeMap::from([(SERVICE.to_owned(), instances(1..5))]);
     let mut harness = Harness::with_config(Config::default(), snapshot.clone());
     harness.subscribe();
@@ -578,8 +585,8 @@ fn snapshot_is_used_if_no_list_arrives_in_time() {
     harness.connect();
     harness.push(1, instances(3..7));
     assert_eq!(harness.delivered_list(), Some(instances(3..7)));
-    let kept = harness.state.lists().changed_snapshot().cloned();
-    assert_eq!(kept.unwrap()[SERVICE], instances(3..7));
+    let saved = harness.state.lists().changed_snapshot().cloned();
+    assert_eq!(saved.unwrap()[SERVICE], instances(3..7));
     assert_eq!(harness.state.lists().changed_snapshot(), None);
 
     // The registry responds in time, but it has just started and its list is empty.
@@ -591,8 +598,8 @@ fn snapshot_is_used_if_no_list_arrives_in_time() {
     assert_eq!(harness.state.lists().changed_snapshot(), None);
     harness.advance_ms(30_000);
     assert_eq!(harness.delivered_list(), Some(Vec::new()));
-    let kept = harness.state.lists().changed_snapshot().cloned();
-    assert_eq!(kept.unwrap()[SERVICE], [""; 0]);
+    let saved = harness.state.lists().changed_snapshot().cloned();
+    assert_eq!(saved.unwrap()[SERVICE], [""; 0]);
 }
 
 #[test]
@@ -647,13 +654,15 @@ fn invalid_push_changes_nothing() {
     harness.push(1, instances(0..3));
     harness.delivered_list();
 
-    let whole = || push_message(2, [(ZONE, instances(0..1))]);
+    let valid_push = || push_message(2, [(ZONE, instances(0..1))]);
     let data_id = format!("{SERVICE}@DEFAULT");
-    for (push, problem) in [
+    // Pushes without data, without a version, for an unknown subscriber, and with too many
+    // instances.
+    for (push, expected_error) in [
         (
             ReceivedData {
                 data: None,
-                ..whole()
+                ..valid_push()
             },
             PushError::Missing {
                 data_id: data_id.clone(),
@@ -663,7 +672,7 @@ fn invalid_push_changes_nothing() {
         (
             ReceivedData {
                 version: None,
-                ..whole()
+                ..valid_push()
             },
             PushError::Missing {
                 data_id: data_id.clone(),
@@ -673,7 +682,7 @@ fn invalid_push_changes_nothing() {
         (
             ReceivedData {
                 subscriber_regist_ids: Some(vec!["x".to_owned()]),
-                ..whole()
+                ..valid_push()
             },
             PushError::NoSubscriber {
                 data_id: data_id.clone(),
@@ -688,7 +697,10 @@ fn invalid_push_changes_nothing() {
             },
         ),
     ] {
-        assert_eq!(harness.state.on_push(push, harness.now), Err(problem));
+        assert_eq!(
+            harness.state.on_push(push, harness.now),
+            Err(expected_error)
+        );
         assert_eq!(harness.delivered_list(), None);
     }
 

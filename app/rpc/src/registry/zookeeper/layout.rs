@@ -36,6 +36,7 @@ pub struct ZooKeeper {
 impl FromStr for ZooKeeper {
     type Err = SetupError;
 
+    /// Parses `[zookeeper://]HOST[:PORT][,HOST[:PORT]...][/ROOT]`.
     fn from_str(text: &str) -> Result<Self, SetupError> {
         let problem = |problem: &str| SetupError::Address {
             url: text.to_owned(),
@@ -52,7 +53,8 @@ impl FromStr for ZooKeeper {
             None => (rest, ""),
         };
         let root = root.trim_end_matches('/');
-        // zookeeper-server/src/main/java/org/apache/zookeeper/common/PathUtils.java
+        // A subset of ZooKeeper's rules for node names
+        // (`zookeeper-server/src/main/java/org/apache/zookeeper/common/PathUtils.java`).
         let is_name = |name: &str| {
             !matches!(name, "" | "." | "..")
                 && !name.chars().any(|character| character.is_control())

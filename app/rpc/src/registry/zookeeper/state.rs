@@ -302,19 +302,27 @@ impl SessionStateMachine {
         }
     }
 
+    /// Handles the response to the oldest request in flight, because ZooKeeper responds in order.
     fn on_response(
         &mut self,
         header: &ReplyHeader,
         packet: &[u8],
         now: Duration,
     ) -> Result<(), ConnectionError> {
-        let awaited = self.in_flight.front().map(|(xid, ..)| *xid);
-        let came = header.xid;
-        let next = self.in_flight.pop_front().filter(|(xid, ..)| *xid == came);
+        let expected_xid = self.in_flight.front().map(|(xid, ..)| *xid);
+        let received_xid = header.xid;
+        let next = self
+            .in_flight
+            .pop_front()
+            .filter(|(xid, ..)| *xid == received_xid);
         let Some((_, request, request_purpose)) = next else {
-            return Err(ConnectionError::OutOfOrder { came, awaited });
+            return Err(ConnectionError::OutOfOrder {
+                came: received_xid,
+                awaited: expected_xid,
+            });
         };
 
+        // An error of the session ends the connection. Other errors concern only the request.
         let result = match header.code() {
             ErrorCode::OK => Ok(Response::decode(request.op(), packet)?),
             ErrorCode::SESSION_EXPIRED => {
@@ -336,6 +344,7 @@ impl SessionStateMachine {
             RequestPurpose::List(id) => match result {
                 Ok(Response::Children(names, _)) => self.on_children(&id, &names, now),
                 Ok(_) => {}
+                // Only `exists` can watch a node that does not exist yet.
                 Err(ErrorCode::NO_NODE) => self.send_exists(id, RequestPurpose::Appears),
                 Err(code) => self.retry_after_failure(&id, code, now),
             },

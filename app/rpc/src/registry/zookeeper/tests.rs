@@ -155,6 +155,7 @@ impl ModelServer {
         true
     }
 
+    /// Executes a request on the model's nodes, and queues the response.
     fn handle_request(&mut self, xid: i32, request: &Request) {
         let result = match request {
             Request::Create(request) => {
@@ -591,51 +592,54 @@ proptest! {
     /// After any sequence of faults has settled, the live session holds exactly the active
     /// publications, and the provider list matches the server.
     #[test]
-    fn state_converges_after_any_fault_sequence(happenings in proptest::collection::vec(any_fault(), 0..40)) {
-        let mut world = Harness::new();
-        world.subscribe();
+    fn state_converges_after_any_fault_sequence(faults in proptest::collection::vec(any_fault(), 0..40)) {
+        let mut harness = Harness::new();
+        harness.subscribe();
         let mut published = BTreeSet::new();
-        let mut next = 1;
-        for happening in happenings {
-            match happening {
+        let mut next_port = 1;
+
+        for fault in faults {
+            match fault {
                 Fault::Cut(after) => {
-                    world.pump_some(after);
-                    world.drop_connection();
+                    harness.pump_some(after);
+                    harness.drop_connection();
                 }
                 Fault::Expire => {
-                    world.server.expire();
-                    world.drop_connection();
+                    harness.server.expire();
+                    harness.drop_connection();
                 }
                 Fault::Wipe => {
-                    world.server.wipe();
-                    world.drop_connection();
+                    harness.server.wipe();
+                    harness.drop_connection();
                 }
-                Fault::Comes(port) => world.server.add_provider(port),
+                Fault::Comes(port) => harness.server.add_provider(port),
                 Fault::Goes(port) => {
-                    let _ = world.server.delete(&format!("{PATH}/{}", node_name(&provider_entry(port))));
+                    let _ = harness.server.delete(&format!("{PATH}/{}", node_name(&provider_entry(port))));
                 }
                 Fault::Publish => {
-                    world.publish(next);
-                    published.insert(next);
-                    next += 1;
+                    harness.publish(next_port);
+                    published.insert(next_port);
+                    next_port += 1;
                 }
                 Fault::Unpublish(port) => {
                     if published.remove(&port) {
-                        world.state.unregister(&regist_id(&port.to_string()), world.now);
+                        harness.state.unregister(&regist_id(&port.to_string()), harness.now);
                     }
                 }
-                Fault::Passes(ms) => world.advance_time(Duration::from_millis(ms)),
+                Fault::Passes(ms) => harness.advance_time(Duration::from_millis(ms)),
             }
         }
+
         // The client learns of an expired session when it reconnects.
-        world.drop_connection();
-        world.advance_time(Duration::from_secs(90));
-        for port in 1..next {
-            let owner = published.contains(&port).then_some(world.server.session);
-            prop_assert_eq!(world.owner(port), owner, "{}", port);
+        harness.drop_connection();
+        harness.advance_time(Duration::from_secs(90));
+
+        for port in 1..next_port {
+            let owner = published.contains(&port).then_some(harness.server.session);
+            prop_assert_eq!(harness.owner(port), owner, "{}", port);
         }
-        prop_assert_eq!(&world.shown, &world.listed());
-        prop_assert_eq!(world.state.publisher_count(), published.len());
+        prop_assert_eq!(&harness.shown, &harness.listed());
+        prop_assert_eq!(harness.state.publisher_count(), published.len());
     }
 
     #[test]
@@ -699,6 +703,8 @@ async fn list_is_delivered_over_sockets_and_survives_reconnects() {
         .unwrap();
     let (cut, cuts) = watch::channel(0);
 
+    // The server starts with a provider on port 2, and gains one on port 3 while the client is
+    // disconnected.
     tokio::spawn(async move {
         let mut server = ModelServer::default();
         server.add_provider(2);
@@ -709,31 +715,33 @@ async fn list_is_delivered_over_sockets_and_survives_reconnects() {
     });
 
     let client = RegistryClient::start(RegistryOptions::new(Servers::ZooKeeper(ensemble))).unwrap();
-    let listed = async |wanted: &[u16]| {
+    let wait_for_ports = async |expected_ports: &[u16]| {
         let mut list = client.subscribe(SERVICE);
-        let has_wanted_ports = |providers: &Arc<[Provider]>| {
+        let has_expected_ports = |providers: &Arc<[Provider]>| {
             let mut ports: Vec<u16> = providers
                 .iter()
                 .map(|provider| provider.addr.port())
                 .collect();
             ports.sort_unstable();
-            ports == wanted
+            ports == expected_ports
         };
-        let wait = timeout(Duration::from_secs(20), list.wait_for(has_wanted_ports)).await;
+        let wait = timeout(Duration::from_secs(20), list.wait_for(has_expected_ports)).await;
         drop(wait.unwrap().unwrap());
     };
 
+    // The client's own provider, on port 1, appears in the list.
     let addr = "127.0.0.1:1".parse().unwrap();
     let published = client
         .publish(SERVICE, &Announcement::default(), addr)
         .unwrap();
-    listed(&[1, 2]).await;
+    wait_for_ports(&[1, 2]).await;
 
+    // After a reconnect, the client has kept its node and has noticed the new provider.
     cut.send_replace(1);
-    listed(&[1, 2, 3]).await;
+    wait_for_ports(&[1, 2, 3]).await;
 
     assert!(published.end().await);
-    listed(&[2, 3]).await;
+    wait_for_ports(&[2, 3]).await;
 
     let stats: BTreeMap<_, _> = client.stats().snapshot().into_iter().collect();
     assert_eq!((stats["connected"], stats["lost"]), (2, 1));

@@ -57,6 +57,8 @@ async fn publish_config(
     .await?)
 }
 
+/// Fills the configuration service with namespaces, histories and a partial release, and starts
+/// clients that poll it.
 pub(super) async fn create_sample_configs(addresses: Addresses, tasks: &mut JoinSet<()>) -> Result {
     for (id, name) in [("prod", "Production"), ("test", "Testing")] {
         send_with_retries(
@@ -79,6 +81,7 @@ pub(super) async fn create_sample_configs(addresses: Addresses, tasks: &mut Join
             .await?;
         }
         let name = format!("{namespace}/DEFAULT_GROUP/order-service.yaml");
+        // Three versions give the configuration a history.
         for (pool_size, author) in [(10, "ann"), (20, "li"), (32, "ann")] {
             publish_config(
                 addresses,
@@ -91,6 +94,7 @@ pub(super) async fn create_sample_configs(addresses: Addresses, tasks: &mut Join
         }
     }
 
+    // A fourth version is released to 30% of the clients.
     let name = "public/DEFAULT_GROUP/order-service.yaml";
     publish_config(
         addresses,

@@ -78,6 +78,8 @@ impl Executor {
     }
 }
 
+/// Serves the XXL-JOB executor protocol for the sample jobs. Code 200 means success, and 500
+/// failure.
 async fn handle_request(
     State(executor): State<Executor>,
     Path(route): Path<String>,
@@ -85,7 +87,7 @@ async fn handle_request(
 ) -> Json<Value> {
     let number = |key: &str| request[key].as_u64().unwrap_or(0);
     let job = number("jobId");
-    let id = number("logId");
+    let run_id = number("logId");
     let mut runs = executor.runs();
     let mut code = 200;
     let mut content = Value::Null;
@@ -97,7 +99,7 @@ async fn handle_request(
                 request["executorParams"]
             )];
             runs.insert(
-                id,
+                run_id,
                 Run {
                     job,
                     lines,
@@ -108,19 +110,20 @@ async fn handle_request(
                 runs.pop_first();
             }
             let handler = request["executorHandler"].as_str().unwrap_or_default();
-            tokio::spawn(executor.clone().run(id, handler.to_owned()));
+            tokio::spawn(executor.clone().run(run_id, handler.to_owned()));
         }
         "kill" => runs
             .values_mut()
             .filter(|run| run.job == job)
             .for_each(|run| run.is_running = false),
+        // The scheduler asks whether the job is idle.
         "idleBeat" if runs.values().any(|run| run.job == job && run.is_running) => code = 500,
         "log" => {
-            let lines = runs.get(&id).map_or(&[][..], |run| &run.lines);
-            let new = lines
+            let lines = runs.get(&run_id).map_or(&[][..], |run| &run.lines);
+            let new_lines = lines
                 .iter()
                 .skip(number("fromLineNum").saturating_sub(1) as usize);
-            let text: String = new.map(|line| format!("{line}\n")).collect();
+            let text: String = new_lines.map(|line| format!("{line}\n")).collect();
             content = json!({ "toLineNum": lines.len(), "logContent": text });
         }
         _ => {}
@@ -129,6 +132,8 @@ async fn handle_request(
     Json(json!({ "code": code, "content": content }))
 }
 
+/// Starts a mock executor, keeps it registered, and creates and triggers a job with each kind of
+/// schedule.
 pub(super) async fn start_sample_jobs(addresses: Addresses, tasks: &mut JoinSet<()>) -> Result {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let registration = json!({

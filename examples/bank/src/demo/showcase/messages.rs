@@ -41,6 +41,7 @@ async fn bill_order(message: ReceivedMessage) -> std::result::Result<(), Refused
     }
 }
 
+/// Creates sample topics and consumer groups, and starts a producer and two consumers of orders.
 pub(super) async fn start_sample_messaging(
     addresses: Addresses,
     name_server: SocketAddr,
@@ -58,12 +59,14 @@ pub(super) async fn start_sample_messaging(
         json!({ "queues": 4 }),
     )
     .await?;
+    // Without retries, a message that billing rejects becomes a dead letter.
     send_with_retries(
         addresses.admin,
         "PUT /mq/v1/groups/billing",
         json!({ "retries_max": 0 }),
     )
     .await?;
+    // This group has no consumer, so its lag grows.
     send_with_retries(addresses.admin, "PUT /mq/v1/groups/analytics", Value::Null).await?;
     send_with_retries(
         addresses.admin,
@@ -72,6 +75,7 @@ pub(super) async fn start_sample_messaging(
     )
     .await?;
 
+    // A delayed message that is due in a day.
     let reminder = json!({ "body": "rate your order", "delay_ms": 86_400_000 });
     send_with_retries(
         addresses.admin,

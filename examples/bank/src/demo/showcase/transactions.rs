@@ -58,6 +58,7 @@ impl From<TransactionError> for OrderFailed {
     }
 }
 
+/// Starts a saga that keeps retrying, and a steady stream of TCC transactions.
 pub(super) async fn start_sample_transactions(
     addresses: Addresses,
     tasks: &mut JoinSet<()>,
@@ -100,6 +101,7 @@ pub(super) async fn start_sample_transactions(
                     .map_err(|_| OrderFailed)
             };
             let _ = Transactional::new("place-order").run(&client, work).await;
+            // Place the first orders without a pause.
             sleep(Duration::from_secs(if number < 8 { 0 } else { 5 })).await;
         }
     });

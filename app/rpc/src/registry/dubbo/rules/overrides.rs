@@ -36,6 +36,7 @@ struct OverrideItem {
 }
 
 impl OverrideItem {
+    /// Parses one item of an override rule's `configs` list.
     fn parse(node: &Node) -> Result<Self, RuleError> {
         let Some(Value::Map(entries)) = node.get("parameters").map(|child| &child.value) else {
             return Err(RuleError::at_node(node, "expected `parameters`"));
@@ -46,6 +47,7 @@ impl OverrideItem {
 
         // Version 2.7 has lists in the item, and version 3 has conditions under `match`.
         let condition = node.get("match");
+        // Both closures merge the two forms. `cird` is Dubbo's own spelling of CIDR.
         let addresses = |list: &str, key: &str| {
             let address = condition.and_then(|child| child.get(key));
             let pattern = ["cird", "wildcard", "exact"]

@@ -60,12 +60,18 @@ fn static_tag(provider: &Provider) -> &str {
     provider.attributes.get(TAG).map_or("", String::as_str)
 }
 
+/// Keeps the providers that may serve the call's tag. A provider has a tag of its own, or belongs
+/// to a group of `rule`.
+///
+/// A call without a tag goes to untagged providers. A tagged call falls back to them if no provider
+/// has its tag, unless the call or the rule forces the tag.
 pub(super) fn route_by_tag(
     rule: Option<&TagRule>,
     consumer: &Parameters,
     call: &RoutedCall<'_>,
     candidates: &mut Candidates<'_>,
 ) {
+    // An attachment of the call takes precedence over the consumer's parameter.
     let setting = |key: &str| {
         let call_value = call.attachment(key).filter(|value| !value.is_empty());
         call_value

@@ -131,6 +131,8 @@ fn conditions_select_providers_as_in_dubbo() {
 
 #[test]
 fn overrides_apply_to_their_side() {
+    // A row has the service or application that owns the rule, the rule's conditions, and whether
+    // it applies. `front` is the consumer's application, and `shop` is the provider's.
     for (owner, item, applies) in [
         ("com.x.Shop::", "side: consumer", true),
         (
