@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use diwan_app_trace::TracingLayer;
 use parking_lot::{Mutex, MutexGuard};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, reload};
 
 use crate::settings::Format;
 
@@ -18,7 +19,26 @@ use crate::settings::Format;
 pub const ROOT: &str = "ROOT";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-type ApplyFilter = Arc<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
+type ApplyFilter = Arc<dyn Fn(EnvFilter) -> Result<(), reload::Error> + Send + Sync>;
+
+/// A part of a level specification, such as `shop=loud`, that does not name a level.
+#[derive(Debug)]
+struct InvalidLevel {
+    part: String,
+}
+
+impl fmt::Display for InvalidLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "invalid log level `{}`: expected {}, or TARGET=LEVEL",
+            self.part,
+            LEVELS.join(", ")
+        )
+    }
+}
+
+impl std::error::Error for InvalidLevel {}
 
 /// Handle for reading and changing the current log levels. Cheap to clone.
 #[derive(Clone)]
@@ -48,16 +68,18 @@ pub fn init(level: &str, format: Format) -> Result<Option<Levels>, String> {
         parse_levels(&expand_bare_targets(&set)).map_err(|reason| format!("RUST_LOG: {reason}"))?
     };
 
+    let filter = build_filter(&levels).map_err(|error| error.to_string())?;
+
     // A macro is needed because the text and JSON subscribers have different types.
     macro_rules! install {
         ($lines:expr) => {{
             let lines = $lines
                 .with_writer(std::io::stderr)
                 .log_internal_errors(false)
-                .with_env_filter(build_filter(&levels)?)
+                .with_env_filter(filter)
                 .with_filter_reloading();
             let handle = lines.reload_handle();
-            let apply = move |filter| handle.reload(filter).map_err(|error| error.to_string());
+            let apply = move |filter| handle.reload(filter);
             let installed = lines.finish().with(TracingLayer).try_init();
             (Arc::new(apply) as ApplyFilter, installed)
         }};
@@ -90,7 +112,7 @@ fn expand_bare_targets(text: &str) -> String {
 }
 
 /// Parses a level specification such as `info,shop=debug`.
-fn parse_levels(text: &str) -> Result<BTreeMap<String, String>, String> {
+fn parse_levels(text: &str) -> Result<BTreeMap<String, String>, InvalidLevel> {
     let mut levels = BTreeMap::from([(ROOT.to_owned(), "error".to_owned())]);
     for part in text
         .split(',')
@@ -100,24 +122,22 @@ fn parse_levels(text: &str) -> Result<BTreeMap<String, String>, String> {
         let (target, level) = part.split_once('=').unwrap_or((ROOT, part));
         let level = level.to_lowercase();
         if !LEVELS.contains(&&*level) {
-            return Err(format!(
-                "invalid log level `{part}`: expected {}, or TARGET=LEVEL",
-                LEVELS.join(", ")
-            ));
+            return Err(InvalidLevel {
+                part: part.to_owned(),
+            });
         }
         levels.insert(target.to_owned(), level);
     }
     Ok(levels)
 }
 
-fn build_filter(levels: &BTreeMap<String, String>) -> Result<EnvFilter, String> {
+fn build_filter(levels: &BTreeMap<String, String>) -> Result<EnvFilter, ParseError> {
     let parts = levels.iter().map(|(target, level)| match target.as_str() {
         ROOT => level.clone(),
         target => format!("{target}={level}"),
     });
     let text = parts.collect::<Vec<String>>().join(",");
     EnvFilter::try_new(diwan_core_environment::with_current_log_targets(&text))
-        .map_err(|error| error.to_string())
 }
 
 impl Levels {
@@ -154,12 +174,12 @@ impl Levels {
         let mut levels = self.lock();
         let mut changed = levels.clone();
         match level {
-            Some(level) => changed.extend(parse_levels(&format!("{target}={level}")).map(
-                |mut parsed| {
-                    parsed.retain(|key, _| key == target);
-                    parsed
-                },
-            )?),
+            Some(level) => {
+                let mut parsed = parse_levels(&format!("{target}={level}"))
+                    .map_err(|error| error.to_string())?;
+                parsed.retain(|key, _| key == target);
+                changed.extend(parsed);
+            }
             None => drop(changed.remove(target).filter(|_| target != ROOT)),
         }
 
@@ -167,7 +187,8 @@ impl Levels {
             return Err("the root log level can be changed but not removed".to_owned());
         }
 
-        (self.apply)(build_filter(&changed)?)?;
+        let filter = build_filter(&changed).map_err(|error| error.to_string())?;
+        (self.apply)(filter).map_err(|error| error.to_string())?;
         *levels = changed;
         Ok(())
     }

@@ -10,8 +10,9 @@ use diwan_wire_hessian::{Throwable, Value};
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 
-use diwan_wire_java::Types;
-use diwan_wire_java::{InferredType, alternatives_with_doubles, infer_type, to_value};
+use diwan_wire_java::{
+    ConversionError, InferredType, Types, alternatives_with_doubles, infer_type, to_value,
+};
 
 /// Maximum number of signatures to try before reporting that the method does not exist.
 const SIGNATURES_TRIED_MAX: usize = 400;
@@ -144,8 +145,8 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             let (signature, values) =
                 match self.convert_arguments(&types, self.arguments.iter().map(J::as_ref)) {
                     Ok(converted) => converted,
-                    Err(reason) => {
-                        conversion_error.get_or_insert(reason);
+                    Err(error) => {
+                        conversion_error.get_or_insert_with(|| error.to_string());
                         continue;
                     }
                 };
@@ -236,15 +237,14 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         &self,
         types: &[String],
         mut arguments: impl Iterator<Item = &'j Json>,
-    ) -> Result<(Vec<String>, Vec<Value<'static>>), String> {
+    ) -> Result<(Vec<String>, Vec<Value<'static>>), ArgumentError> {
         let mut signature = Vec::with_capacity(types.len());
         let mut values = Vec::with_capacity(types.len());
 
-        for (number, type_name) in types.iter().enumerate() {
+        for (number, type_name) in (1..).zip(types) {
             let argument = arguments.next().unwrap_or(&Json::Null);
             let converted = to_value(argument, Some(type_name), self.types);
-            let (value, type_name) =
-                converted.map_err(|reason| format!("argument {}: {reason}", number + 1))?;
+            let (value, type_name) = converted.map_err(|error| ArgumentError { number, error })?;
             values.push(value);
             signature.push(type_name);
         }
@@ -277,6 +277,15 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             cached.truncate(OVERLOADS_MAX);
         }
     }
+}
+
+/// An argument that does not fit its parameter type.
+#[derive(Debug, thiserror::Error)]
+#[error("argument {number}: {error}")]
+struct ArgumentError {
+    /// The position of the argument, starting at 1.
+    number: usize,
+    error: ConversionError,
 }
 
 fn is_no_method(error: &RpcError<Throwable>) -> bool {

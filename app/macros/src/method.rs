@@ -160,8 +160,7 @@ impl Method {
         }
         if let Some(route) = &self.route {
             let names: Vec<String> = self.parameter_names().collect();
-            crate::route::validate_route(&route.value(), &names)
-                .map_err(|error| Error::new_spanned(route, error))?;
+            crate::route::validate_route(route, &names)?;
         }
         Ok(())
     }

@@ -109,13 +109,11 @@ fn expect_equal<T: PartialEq + std::fmt::Debug>(
     description: &str,
     actual: T,
     expected: T,
-) -> Result<(), String> {
+) -> Result<(), Box<dyn Error>> {
     if actual == expected {
         Ok(())
     } else {
-        Err(format!(
-            "{description}: got {actual:?}, expected {expected:?}"
-        ))
+        Err(format!("{description}: got {actual:?}, expected {expected:?}").into())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use diwan_wire_seata::Message;
-use diwan_wire_seata::body::{self, BodyEncoding};
+use diwan_wire_seata::body::{self, BodyEncoding, BodyError};
 use diwan_wire_seata::frame::{self, Decoded, EncodingCodes, FRAME_BYTES_MAX, Frame, Kind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -88,7 +88,7 @@ async fn read_frames(mut stream: ReadHalf<'_>, mut received: impl FnMut(FrameCon
                 Ok(Decoded::Frame { frame, bytes }) => {
                     match decode_frame(&frame) {
                         Ok(framed) => received(framed),
-                        Err(reason) => return reason,
+                        Err(error) => return error.to_string(),
                     }
                     offset += bytes;
                 }
@@ -107,12 +107,12 @@ async fn read_frames(mut stream: ReadHalf<'_>, mut received: impl FnMut(FrameCon
 
 /// Decodes a frame's message. A failure closes the connection, because the message could be the
 /// response to any request.
-fn decode_frame(frame: &Frame<'_>) -> Result<FrameContent, String> {
+fn decode_frame(frame: &Frame<'_>) -> Result<FrameContent, BodyError> {
     let message = match frame.kind {
         Kind::Ping | Kind::Pong => None,
         Kind::Request | Kind::Response | Kind::Oneway => {
-            let read = body::decode(frame.encoding, frame.body);
-            Some(read.map_err(|error| error.to_string())?.0)
+            let (message, _) = body::decode(frame.encoding, frame.body)?;
+            Some(message)
         }
     };
     Ok((frame.kind, frame.id, message))

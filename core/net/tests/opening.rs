@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use diwan_core_net::ServerOptions;
 use diwan_core_net::bolt::{
-    Bolt, CallError, Client, ClientOptions, Handler, Incoming, Opening, SessionOptions,
+    Bolt, CallError, Client, ClientOptions, Handler, Incoming, Opening, OpeningError,
+    SessionOptions,
 };
 use diwan_wire_bolt::{Frame, Status};
 
@@ -19,11 +20,15 @@ use crate::support::*;
 struct EchoHandshake(Vec<&'static str>, usize);
 
 impl Opening for EchoHandshake {
-    fn next(&mut self, id: u32, response: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, String> {
+    fn next(
+        &mut self,
+        id: u32,
+        response: Option<&Frame<'_>>,
+    ) -> Result<Option<Vec<u8>>, OpeningError> {
         if let Some(response) = response {
             let sent_word = self.0[self.1 - 1];
             if response.content != sent_word.as_bytes() {
-                return Err(format!("no echo of {sent_word}"));
+                return Err(format!("no echo of {sent_word}").into());
             }
         }
 

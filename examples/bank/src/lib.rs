@@ -27,7 +27,7 @@ mod transfers_file;
 pub use generate::{TRANSFERS_CSV, generate_transfers_file};
 pub use ledger::{Ledger, LedgerError, Side};
 pub use money::{Cents, MoneyError, account_name, account_number};
-pub use shard::Shard;
+pub use shard::{ParseShardError, Shard};
 pub use transfers_file::{BadLine, Line, Transfer, read_lines};
 
 /// Builds the Tokio runtime of a service.

@@ -155,7 +155,7 @@ impl SagaClient {
             let reason = match self.post("/saga/v1/sagas", &start).await {
                 Ok(response) => match to_outcome(response) {
                     Ok(outcome) => return outcome,
-                    Err(reason) => reason,
+                    Err(unfinished) => unfinished.to_string(),
                 },
                 Err(error) => error.to_string(),
             };
@@ -168,16 +168,27 @@ impl SagaClient {
     }
 }
 
-/// Converts a saga's status to a transfer result. The error explains why the result is not known
-/// yet.
-fn to_outcome(response: SagaResponse) -> Result<TransferOutcome, String> {
+/// The reason why the result of a saga is not known yet.
+#[derive(Debug, thiserror::Error)]
+enum Unfinished {
+    /// The node has responded with this error message.
+    #[error("{0}")]
+    Node(String),
+    #[error("the saga is still running")]
+    Running,
+    #[error("the saga has status {status} and will be retried: {failure}")]
+    Retrying { status: String, failure: String },
+}
+
+/// Converts a saga's status to a transfer result.
+fn to_outcome(response: SagaResponse) -> Result<TransferOutcome, Unfinished> {
     if let Some(reason) = response.error {
-        return Err(reason);
+        return Err(Unfinished::Node(reason));
     }
 
-    let trouble = response.trouble.unwrap_or_default();
+    let failure = response.trouble.unwrap_or_default();
     if response.is_running {
-        return Err("the saga is still running".into());
+        return Err(Unfinished::Running);
     }
 
     match (
@@ -185,10 +196,11 @@ fn to_outcome(response: SagaResponse) -> Result<TransferOutcome, String> {
         response.compensation_status.as_deref(),
     ) {
         ("SU", None) => Ok(TransferOutcome::Done),
-        ("FA", None) | (_, Some("SU")) => Ok(TransferOutcome::Rejected(trouble)),
-        (status, _) => Err(format!(
-            "the saga has status {status} and will be retried: {trouble}"
-        )),
+        ("FA", None) | (_, Some("SU")) => Ok(TransferOutcome::Rejected(failure)),
+        (status, _) => Err(Unfinished::Retrying {
+            status: status.to_owned(),
+            failure,
+        }),
     }
 }
 

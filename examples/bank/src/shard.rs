@@ -37,17 +37,26 @@ impl fmt::Display for Shard {
     }
 }
 
-impl FromStr for Shard {
-    type Err = String;
+/// Error from parsing a [`Shard`].
+#[derive(Debug, thiserror::Error)]
+#[error("{text:?} is not of the form 0..500")]
+pub struct ParseShardError {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Shard {
+    type Err = ParseShardError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
             let (from, to) = text.split_once("..")?;
             let from = from.parse().ok()?;
             let to = to.parse().ok()?;
             (from < to).then_some(Self { from, to })
         };
-        parse().ok_or_else(|| format!("{text:?} is not of the form 0..500"))
+        parse().ok_or_else(|| ParseShardError {
+            text: text.to_owned(),
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 use std::collections::HashMap;
 
-use crate::money::{Cents, account_number};
+use crate::money::{Cents, MoneyError, account_number};
 
 /// A transfer from the input file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +36,33 @@ const FIELDS: usize = 6;
 const ID_BYTES_MAX: usize = 40;
 const MEMO_BYTES_MAX: usize = 140;
 
+/// The reason why a line is not a valid transfer.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("not UTF-8")]
+    NotUtf8,
+    #[error("empty line")]
+    Empty,
+    #[error("unclosed quote")]
+    UnclosedQuote,
+    #[error("{FIELDS} fields expected")]
+    FieldCount,
+    #[error("transfer id must have 1 to {ID_BYTES_MAX} bytes")]
+    IdLength,
+    #[error("both accounts are the same")]
+    SameAccount,
+    #[error("currency is not CNY")]
+    Currency,
+    #[error("memo is longer than {MEMO_BYTES_MAX} bytes")]
+    MemoTooLong,
+    #[error("transfer id was used before, in line {first_line}")]
+    DuplicateId { first_line: usize },
+    #[error(transparent)]
+    Csv(#[from] csv::Error),
+    #[error(transparent)]
+    Money(#[from] MoneyError),
+}
+
 /// Parses a transfer file into one [`Line`] for each line after the header. Each line is parsed
 /// separately, so an unclosed quote does not affect the following lines.
 pub fn read_lines(file: &[u8]) -> Vec<Line> {
@@ -56,7 +83,7 @@ pub fn read_lines(file: &[u8]) -> Vec<Line> {
         }
 
         let content = parse_line(bytes).and_then(|transfer| match seen.get(&transfer.id) {
-            Some(first) => Err(format!("transfer id was used before, in line {first}")),
+            Some(first) => Err(LineError::DuplicateId { first_line: *first }),
             None => {
                 seen.insert(transfer.id.clone(), number);
                 Ok(transfer)
@@ -64,7 +91,9 @@ pub fn read_lines(file: &[u8]) -> Vec<Line> {
         });
         lines.push(Line {
             number,
-            content: content.map_err(|reason| BadLine { reason }),
+            content: content.map_err(|error| BadLine {
+                reason: error.to_string(),
+            }),
         });
     }
 
@@ -72,13 +101,13 @@ pub fn read_lines(file: &[u8]) -> Vec<Line> {
 }
 
 /// Parses and validates one CSV line with the fields `id,from,to,amount,currency,memo`.
-fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
-    let line = std::str::from_utf8(bytes).map_err(|_| "not UTF-8")?;
+fn parse_line(bytes: &[u8]) -> Result<Transfer, LineError> {
+    let line = std::str::from_utf8(bytes).map_err(|_| LineError::NotUtf8)?;
     if line.trim().is_empty() {
-        return Err("empty line".into());
+        return Err(LineError::Empty);
     }
     if line.bytes().filter(|byte| *byte == b'"').count() % 2 == 1 {
-        return Err("unclosed quote".into());
+        return Err(LineError::UnclosedQuote);
     }
 
     let mut reader = csv::ReaderBuilder::new()
@@ -87,15 +116,12 @@ fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
         .trim(csv::Trim::All)
         .from_reader(line.as_bytes());
     let mut record = csv::StringRecord::new();
-    if !reader
-        .read_record(&mut record)
-        .map_err(|error| error.to_string())?
-    {
-        return Err("empty line".into());
+    if !reader.read_record(&mut record)? {
+        return Err(LineError::Empty);
     }
 
     if record.len() != FIELDS {
-        return Err(format!("{FIELDS} fields expected"));
+        return Err(LineError::FieldCount);
     }
 
     let id = &record[0];
@@ -104,21 +130,21 @@ fn parse_line(bytes: &[u8]) -> Result<Transfer, String> {
     let currency = &record[4];
     let memo = &record[5];
     if id.is_empty() || id.len() > ID_BYTES_MAX {
-        return Err(format!("transfer id must have 1 to {ID_BYTES_MAX} bytes"));
+        return Err(LineError::IdLength);
     }
     for name in [from, to] {
-        account_number(name).map_err(|error| error.to_string())?;
+        account_number(name)?;
     }
     if from == to {
-        return Err("both accounts are the same".into());
+        return Err(LineError::SameAccount);
     }
 
-    let amount = Cents::parse_positive(&record[3]).map_err(|error| error.to_string())?;
+    let amount = Cents::parse_positive(&record[3])?;
     if currency != "CNY" {
-        return Err("currency is not CNY".into());
+        return Err(LineError::Currency);
     }
     if memo.len() > MEMO_BYTES_MAX {
-        return Err(format!("memo is longer than {MEMO_BYTES_MAX} bytes"));
+        return Err(LineError::MemoTooLong);
     }
 
     Ok(Transfer {

@@ -10,7 +10,6 @@ use std::io::{self, Read, Write};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use diwan_storage_archive::{Position, Record};
 use diwan_storage_raft::LogId;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::objects::{ListedObject, ObjectStoreError, ObjectsByLog};
@@ -28,9 +27,14 @@ pub(crate) const PART_BYTES: usize = 1 << 20;
 pub(crate) enum PartError {
     #[error("unknown part kind {0}")]
     UnknownKind(u8),
-    /// The content is not valid for the part's kind.
-    #[error("{0}")]
-    Content(String),
+    #[error("truncated list")]
+    TruncatedList,
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("file path is not valid UTF-8")]
+    PathNotUtf8,
+    #[error("invalid file path {0:?}")]
+    InvalidPath(String),
 }
 
 /// Error from reading a backup.
@@ -218,39 +222,33 @@ impl Part {
 
     pub(crate) fn decode(kind: u8, content: Bytes) -> Result<Self, PartError> {
         Ok(match kind {
-            HEAD => Self::Head(decode_json(&content).map_err(PartError::Content)?),
-            LOG => Self::Log(decode_json(&content).map_err(PartError::Content)?),
+            HEAD => Self::Head(serde_json::from_slice(&content)?),
+            LOG => Self::Log(serde_json::from_slice(&content)?),
             STATE => Self::State(content),
-            ENTRIES => Self::Entries(
-                decode_list(content, |rest| {
-                    let index = rest.try_get_u64().ok()?;
-                    let term = rest.try_get_u64().ok()?;
-                    let has_command = rest.try_get_u8().ok()? != 0;
-                    let command = take_with_length(rest)?;
-                    Some(Entry {
-                        id: LogId { term, index },
-                        command: has_command.then_some(command),
-                    })
+            ENTRIES => Self::Entries(decode_list(content, |rest| {
+                let index = rest.try_get_u64().ok()?;
+                let term = rest.try_get_u64().ok()?;
+                let has_command = rest.try_get_u8().ok()? != 0;
+                let command = take_with_length(rest)?;
+                Some(Entry {
+                    id: LogId { term, index },
+                    command: has_command.then_some(command),
                 })
-                .map_err(PartError::Content)?,
-            ),
-            ENDED => Self::Ended(
-                decode_list(content, |rest| {
-                    let index = rest.try_get_u64().ok()?;
-                    let number = rest.try_get_u32().ok()?;
-                    Some(Record {
-                        place: Position { index, number },
-                        ended_ms: rest.try_get_u64().ok()?,
-                        id: String::from_utf8(take_with_length(rest)?.into()).ok()?,
-                        value: take_with_length(rest)?.into(),
-                    })
+            })?),
+            ENDED => Self::Ended(decode_list(content, |rest| {
+                let index = rest.try_get_u64().ok()?;
+                let number = rest.try_get_u32().ok()?;
+                Some(Record {
+                    place: Position { index, number },
+                    ended_ms: rest.try_get_u64().ok()?,
+                    id: String::from_utf8(take_with_length(rest)?.into()).ok()?,
+                    value: take_with_length(rest)?.into(),
                 })
-                .map_err(PartError::Content)?,
-            ),
-            FILE => Self::File(decode_path(content).map_err(PartError::Content)?),
+            })?),
+            FILE => Self::File(decode_path(content)?),
             DATA => Self::Data(content),
             ABORTED => Self::Aborted(String::from_utf8_lossy(&content).into_owned()),
-            END => Self::End(decode_json(&content).map_err(PartError::Content)?),
+            END => Self::End(serde_json::from_slice(&content)?),
             other => return Err(PartError::UnknownKind(other)),
         })
     }
@@ -282,26 +280,22 @@ fn take_with_length(rest: &mut Bytes) -> Option<Bytes> {
 fn decode_list<T>(
     mut rest: Bytes,
     read: impl Fn(&mut Bytes) -> Option<T>,
-) -> Result<Vec<T>, String> {
+) -> Result<Vec<T>, PartError> {
     let mut items = Vec::new();
     while !rest.is_empty() {
-        items.push(read(&mut rest).ok_or("truncated list")?);
+        items.push(read(&mut rest).ok_or(PartError::TruncatedList)?);
     }
     Ok(items)
 }
 
-fn decode_json<T: DeserializeOwned>(content: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(content).map_err(|error| error.to_string())
-}
-
 /// Decodes a relative path and checks that it cannot escape the data directory.
-fn decode_path(content: Bytes) -> Result<String, String> {
-    let path = String::from_utf8(content.into()).map_err(|_| "file path is not valid UTF-8")?;
+fn decode_path(content: Bytes) -> Result<String, PartError> {
+    let path = String::from_utf8(content.into()).map_err(|_| PartError::PathNotUtf8)?;
     let is_plain_name = |name: &str| !name.is_empty() && name != "." && name != "..";
     if path.split('/').all(is_plain_name) && !path.contains('\0') {
         Ok(path)
     } else {
-        Err(format!("invalid file path {path:?}"))
+        Err(PartError::InvalidPath(path))
     }
 }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use diwan_storage_external_protocol::{
-    Block, Config, Failure, Leadership, Log, Outcome, Position, Rejection, Reply, Request, Snapshot,
-    Status, Step, VALUE_BYTES_MAX,
+    Block, Config, Failure, Leadership, Log, LogError, Outcome, Position, Rejection, Reply,
+    Request, Snapshot, Status, Step, VALUE_BYTES_MAX,
 };
 use diwan_storage_log::provider::{
-    Applier, Entry, EnvelopeWriter, ExternalLog, Kind, Lent, Proposed, Read, Versions,
+    Applier, ApplyError, Entry, EnvelopeWriter, ExternalLog, Kind, Lent, Proposed, Read, Versions,
 };
 use diwan_storage_log::{Committed, Event, LogTime, ProposalError, ReadError, StateMachine};
 use diwan_storage_runtime::{NodeClock, clock};
@@ -30,6 +30,15 @@ const TAKEOVER_DELAY_PER_RANK: Duration = Duration::from_millis(100);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a node with a wrong clock does not take a log back after handing it over.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(60);
+
+/// An error after which a log cannot continue on this node.
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+}
 
 /// Settings of a node for all of its external logs.
 #[derive(Clone, Debug)]
@@ -460,8 +469,8 @@ impl HostedLog {
             while !inner.loading
                 && let Some(step) = inner.steps.pop_front()
             {
-                if let Err(reason) = self.perform_step(&mut inner, step, &mut callbacks) {
-                    self.fail(&mut inner, reason);
+                if let Err(error) = self.perform_step(&mut inner, step, &mut callbacks) {
+                    self.fail(&mut inner, error.to_string());
                     break;
                 }
             }
@@ -515,7 +524,7 @@ impl HostedLog {
         inner: &mut HostedState,
         step: Step,
         callbacks: &mut Vec<Box<dyn FnOnce()>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), StepError> {
         match step {
             Step::Apply { block, tickets } => inner.apply_block(&block, tickets, callbacks)?,
             Step::Restore { snapshot, pieces } => {
@@ -549,7 +558,7 @@ impl HostedLog {
             }
             Step::Leadership(leadership) => self.handle_leadership_change(inner, leadership),
             Step::Snapshot(position) => self.start_snapshot(inner, position),
-            Step::Failed(error) => return Err(error.to_string()),
+            Step::Failed(error) => return Err(error.into()),
         }
         Ok(())
     }
@@ -648,7 +657,7 @@ impl HostedState {
         block: &Block,
         tickets: Vec<u64>,
         callbacks: &mut Vec<Box<dyn FnOnce()>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ApplyError> {
         let entries: Vec<Entry<'_>> = (block.first..)
             .zip(&block.commands)
             .map(|(index, data)| Entry {
@@ -665,10 +674,7 @@ impl HostedState {
         *byte_count += bytes as u64;
         self.counts.largest = self.counts.largest.max(bytes as u64);
 
-        let outcomes = self
-            .machine
-            .apply(&entries)
-            .map_err(|error| error.to_string())?;
+        let outcomes = self.machine.apply(&entries)?;
         for ((ticket, index), outcome) in tickets.into_iter().zip(block.first..).zip(outcomes) {
             if let Some((_, callback)) = self.proposals.remove(&ticket) {
                 let result = outcome.map(|response| Committed {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use diwan_core_net::bolt::{Opening, OpeningFactory};
+use diwan_core_net::bolt::{Opening, OpeningError, OpeningFactory};
 use diwan_core_net::{ClientTls, ServerTls, TlsError};
 use diwan_storage_replica::hello::{self, ClusterToken, Dialer, Message, Nonce};
 use diwan_wire_bolt::{Frame, FrameWriter, Head, Kind, Status};
@@ -131,14 +131,18 @@ struct TokenHandshake {
 }
 
 impl Opening for TokenHandshake {
-    fn next(&mut self, id: u32, response: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, String> {
+    fn next(
+        &mut self,
+        id: u32,
+        response: Option<&Frame<'_>>,
+    ) -> Result<Option<Vec<u8>>, OpeningError> {
         let frame = self.next_frame(id, response);
         if frame.is_err() {
             let _ = self.tasks.send(Box::new(|node| {
                 increment(&node.admission.handshakes_failed)
             }));
         }
-        frame.map_err(|error| error.to_string())
+        Ok(frame?)
     }
 }
 

@@ -194,6 +194,7 @@ impl<T, E> Decoders<T, E> {
                     #[cfg(feature = "rest")]
                     code::JSON if self.json.is_none() => {
                         crate::rest::decode_plain(&bytes, self.limits, self.value)
+                            .map_err(|error| error.to_string())
                     }
                     _ => self.decode_content(codec, &bytes),
                 };

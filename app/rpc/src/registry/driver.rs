@@ -22,7 +22,7 @@ use super::dial::{ConnectStep, ServerRotation};
 use super::event::{RegistryEvent, RegistryStats};
 use super::exchange::{PushHandler, send_registration};
 use super::provider_lists::ListPublisher;
-use super::servers::{fetch_server_list, resolve_servers};
+use super::servers::{ServerListError, fetch_server_list, resolve_servers};
 use super::state::{Config, Now, Purpose, RegistId, RegistryStateMachine, Ticket};
 use super::zookeeper::ZooKeeper;
 use crate::client::Provider;
@@ -41,7 +41,7 @@ pub(super) enum Input {
         id: RegistId,
         tell: Option<oneshot::Sender<bool>>,
     },
-    Servers(Result<Vec<SocketAddr>, String>),
+    Servers(Result<Vec<SocketAddr>, ServerListError>),
     /// Result of connecting to a ZooKeeper server.
     Dialed(SocketAddr, Result<TcpStream, String>),
     /// An event of the connection with the given number.
@@ -253,7 +253,7 @@ impl Driver {
                             resolve_servers(names.iter().map(String::as_str).collect()).await
                         }
                     };
-                    let _ = inputs.send(Input::Servers(result.map_err(|error| error.to_string())));
+                    let _ = inputs.send(Input::Servers(result));
                 });
                 self.link = LinkState::Asking;
             }
@@ -276,8 +276,9 @@ impl Driver {
         text.join("&")
     }
 
-    fn on_servers(&mut self, servers: Result<Vec<SocketAddr>, String>, now: Now) {
-        let servers = servers.unwrap_or_else(|reason| {
+    fn on_servers(&mut self, servers: Result<Vec<SocketAddr>, ServerListError>, now: Now) {
+        let servers = servers.unwrap_or_else(|error| {
+            let reason = error.to_string();
             self.display
                 .emit_event(&RegistryEvent::NoServers { reason });
             Vec::new()

@@ -18,6 +18,20 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The Hessian dialect of SOFARegistry's client, which every server supports.
 const CODEC: Codec = Codec::Hessian(Dialect::Draft);
 
+/// The reason why a registration request has no usable response.
+#[derive(Debug, thiserror::Error)]
+enum RegistrationError {
+    #[error(transparent)]
+    Call(CallError),
+    #[error("unexpected response type {0}")]
+    UnexpectedType(&'static str),
+    #[error("{kind:?}: {error}")]
+    Undecodable {
+        kind: diwan_wire_bolt::Kind,
+        error: DecodeError,
+    },
+}
+
 /// Sends one registration. The response is delivered through `inputs`.
 pub(super) fn send_registration(
     client: &Client,
@@ -36,20 +50,28 @@ pub(super) fn send_registration(
     });
 
     tokio::task::spawn_local(async move {
-        let result = call.await.map_err(|error| error.to_string());
+        let response = call
+            .await
+            .map_err(RegistrationError::Call)
+            .and_then(decode_register_response);
         let _ = inputs.send(Input::Answered(
             ticket,
-            result.and_then(decode_register_response),
+            response.map_err(|error| error.to_string()),
         ));
     });
 }
 
-fn decode_register_response(owned_frame: OwnedFrame) -> Result<RegisterResponse, String> {
+fn decode_register_response(
+    owned_frame: OwnedFrame,
+) -> Result<RegisterResponse, RegistrationError> {
     let frame = owned_frame.frame();
     match Answer::decode(frame.class, frame.head.codec, frame.content) {
         Ok((Answer::RegisterResponse(response), _)) => Ok(response),
-        Ok((other, codec)) => Err(format!("unexpected response type {}", other.class(codec))),
-        Err(error) => Err(format!("{:?}: {error}", frame.head.kind)),
+        Ok((other, codec)) => Err(RegistrationError::UnexpectedType(other.class(codec))),
+        Err(error) => Err(RegistrationError::Undecodable {
+            kind: frame.head.kind,
+            error,
+        }),
     }
 }
 

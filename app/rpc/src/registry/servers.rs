@@ -27,6 +27,23 @@ pub(super) enum ServerListError {
     Lookup { name: String, error: std::io::Error },
 }
 
+/// Error from querying one endpoint for the server list.
+#[derive(Debug, thiserror::Error)]
+enum EndpointError {
+    #[error("no response within {QUERY_TIMEOUT:?}")]
+    Timeout,
+    #[error(transparent)]
+    Http(#[from] diwan_core_http::client::Error),
+    #[error("the response is not UTF-8")]
+    NotUtf8,
+    #[error("status {}", .0.as_u16())]
+    Status(StatusCode),
+    #[error("not a registry endpoint: the server list was not found")]
+    NotFound,
+    #[error(transparent)]
+    List(#[from] ServerListError),
+}
+
 /// Queries the endpoints in order and returns the first non-empty server list.
 pub(super) async fn fetch_server_list(
     endpoints: &[String],
@@ -35,38 +52,36 @@ pub(super) async fn fetch_server_list(
     let mut failures = Vec::new();
     for endpoint in endpoints {
         let result = timeout(QUERY_TIMEOUT, query_endpoint(endpoint, query)).await;
-        match result.unwrap_or_else(|_| Err(format!("no response within {QUERY_TIMEOUT:?}"))) {
+        match result.unwrap_or(Err(EndpointError::Timeout)) {
             Ok(servers) => return Ok(servers),
-            Err(error_text) => failures.push(format!("{endpoint}: {error_text}")),
+            Err(error) => failures.push(format!("{endpoint}: {error}")),
         }
     }
     Err(ServerListError::Endpoints(failures))
 }
 
-async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, String> {
+async fn query_endpoint(endpoint: &str, query: &str) -> Result<Vec<SocketAddr>, EndpointError> {
     let client = Client::default().with_title_case_headers();
     let origin = Origin::plain(endpoint);
     let limits = Limits::new(QUERY_TIMEOUT, RESPONSE_BYTES_MAX);
 
     for path in PATHS {
         let request = Request::get(format!("{path}?{query}")).header("Accept", "*/*");
-        let response = client.send(&origin, request, Default::default(), limits);
-        let response = response.await.map_err(|error| error.to_string())?;
+        let response = client
+            .send(&origin, request, Default::default(), limits)
+            .await?;
         match response.status() {
             StatusCode::OK => {
-                let body = std::str::from_utf8(response.body());
-                return resolve_servers(parse_server_names(
-                    body.map_err(|_| "the response is not UTF-8")?,
-                ))
-                .await
-                .map_err(|error| error.to_string());
+                let body =
+                    std::str::from_utf8(response.body()).map_err(|_| EndpointError::NotUtf8)?;
+                return Ok(resolve_servers(parse_server_names(body)).await?);
             }
             StatusCode::NOT_FOUND => {}
-            status => return Err(format!("status {}", status.as_u16())),
+            status => return Err(EndpointError::Status(status)),
         }
     }
 
-    Err("not a registry endpoint: the server list was not found".to_owned())
+    Err(EndpointError::NotFound)
 }
 
 /// Resolves `host:port` names and skips those that fail. Returns an error if none resolves.

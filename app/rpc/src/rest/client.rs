@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 
 use super::json_call::add_status;
 use super::plain::to_json;
-use super::route::{ListStyle, Route};
+use super::route::{ListStyle, Route, RouteError};
 use super::{GROUP, JSON, TIMEOUT, VERSION};
 use crate::client::{
     Call, CallFuture, Channel, Failure, PendingCall, Provider, Request, Response, ResponseBody,
@@ -123,19 +123,35 @@ fn insert_call_headers(fields: &mut http::HeaderMap, request: &Request<'_>) {
     );
 }
 
+/// Error from building the HTTP request of a call.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    /// The method has no usable codec, or its codec rejected the arguments with this message.
+    #[error("{0}")]
+    Codec(String),
+    #[error(transparent)]
+    Hessian(#[from] diwan_wire_hessian::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Route(#[from] RouteError),
+    #[error(transparent)]
+    Http(#[from] http::Error),
+}
+
 /// Returns the arguments of a call as JSON.
-fn json_arguments(call: &Call<'_>) -> Result<Vec<Json>, String> {
+fn json_arguments(call: &Call<'_>) -> Result<Vec<Json>, RequestError> {
     if let Some(http) = call.http {
         return Ok(http.arguments.to_vec());
     }
 
     let Some(content) = (call.content)(codec::JSON) else {
-        return to_json(
-            call.signatures.len(),
-            call.required_hessian().map_err(|failure| failure.message)?,
-        );
+        let encode = call
+            .required_hessian()
+            .map_err(|failure| RequestError::Codec(failure.message))?;
+        return Ok(to_json(call.signatures.len(), encode)?);
     };
-    match parse_plain_json(&content?).map_err(|error| error.to_string())? {
+    match parse_plain_json(&content.map_err(RequestError::Codec)?)? {
         Json::Array(items) if call.shape.parameters.len() != 1 => Ok(items),
         single => Ok(vec![single]),
     }
@@ -156,7 +172,7 @@ impl RestChannel {
     fn build_request(
         &self,
         request: &Request<'_>,
-    ) -> Result<(http::Request<Full<Bytes>>, ResponseStyle), String> {
+    ) -> Result<(http::Request<Full<Bytes>>, ResponseStyle), RequestError> {
         let call = request.call;
         let service = request.service;
         let shape = request.call.shape;
@@ -205,10 +221,7 @@ impl RestChannel {
         } else {
             JSON
         };
-        let mut http_request = builder
-            .header(ACCEPT, accepted)
-            .body(Full::from(body))
-            .map_err(|error| error.to_string())?;
+        let mut http_request = builder.header(ACCEPT, accepted).body(Full::from(body))?;
 
         insert_call_headers(http_request.headers_mut(), request);
 
@@ -232,7 +245,7 @@ impl Channel for RestChannel {
     fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
         let (built, style) = self
             .build_request(request)
-            .map_err(|reason| Failure::unsendable(&reason))?;
+            .map_err(|error| Failure::unsendable(&error))?;
         let bytes = hyper::body::Body::size_hint(built.body()).lower() as usize;
 
         let (pending, response) = PendingCall::new(self.pool.addr, &self.permits, request)?;

@@ -45,10 +45,14 @@ impl HttpCall<'_> {
     ///
     /// Describes the invalid route, argument or header.
     pub fn validate(&self) -> Result<(), String> {
-        let route = Route::parse(self.route, &[], self.arguments.len())?;
+        let route = Route::parse(self.route, &[], self.arguments.len())
+            .map_err(|error| error.to_string())?;
+        let uri = route
+            .expand(self.arguments, ListStyle::Repeated)
+            .map_err(|error| error.to_string())?;
         let request = http::Request::builder()
             .method(route.verb)
-            .uri(route.expand(self.arguments, ListStyle::Repeated)?)
+            .uri(uri)
             .body(());
         request.map_err(|error| format!("the route {:?} is invalid: {error}", self.route))?;
 

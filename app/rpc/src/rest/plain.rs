@@ -2,14 +2,27 @@
 //! so the JSON has the Java field names.
 
 use diwan_wire_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
-use diwan_wire_java::{convert_text, from_plain_json, from_value, parse_plain_json};
+use diwan_wire_java::{
+    ConversionError, convert_text, from_plain_json, from_value, parse_plain_json,
+};
 use serde_json::Value as Json;
+
+/// Error from decoding a JSON response through Hessian.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PlainDecodeError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Conversion(#[from] ConversionError),
+    #[error(transparent)]
+    Hessian(#[from] diwan_wire_hessian::Error),
+}
 
 /// Converts the `count` values that `encode` writes to JSON with type markers.
 pub(super) fn to_json(
     count: usize,
     encode: &dyn Fn(&mut Encoder<'_>),
-) -> Result<Vec<Json>, String> {
+) -> diwan_wire_hessian::Result<Vec<Json>> {
     let mut bytes = Vec::new();
     let mut encoder = Encoder::new(Dialect::Final, &mut bytes);
     encoder.write_constant_names();
@@ -17,23 +30,17 @@ pub(super) fn to_json(
     drop(encoder);
 
     let values = Decoder::with(&bytes, Some(Dialect::Final), Limits::default()).values(count);
-    Ok(values
-        .map_err(|error| error.to_string())?
-        .iter()
-        .map(from_value)
-        .collect())
+    Ok(values?.iter().map(from_value).collect())
 }
 
 /// Converts JSON values, each with its Java type if that is known, to consecutive Hessian values.
 pub(super) fn to_hessian<'a>(
     values: impl Iterator<Item = (&'a Json, Option<&'a str>)>,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, ConversionError> {
     let mut bytes = Vec::new();
     let mut encoder = Encoder::new(Dialect::Final, &mut bytes);
     for (json, declared) in values {
-        from_plain_json(json, declared)
-            .map_err(|error| error.to_string())?
-            .encode(&mut encoder);
+        from_plain_json(json, declared)?.encode(&mut encoder);
     }
     drop(encoder);
     Ok(bytes)
@@ -44,10 +51,10 @@ pub(crate) fn decode_plain<T>(
     content: &[u8],
     limits: Limits,
     decode: for<'de> fn(&mut Decoder<'de>) -> diwan_wire_hessian::Result<T>,
-) -> Result<T, String> {
-    let json = parse_plain_json(content).map_err(|error| error.to_string())?;
+) -> Result<T, PlainDecodeError> {
+    let json = parse_plain_json(content)?;
     let bytes = to_hessian([(&json, None)].into_iter())?;
     let mut decoder = Decoder::with(&bytes, Some(Dialect::Final), limits);
     decoder.convert_text_with(convert_text);
-    decode(&mut decoder).map_err(|error| error.to_string())
+    Ok(decode(&mut decoder)?)
 }

@@ -11,6 +11,30 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~');
 
+/// Error from parsing a route, or from filling it with arguments.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RouteError {
+    #[error("{route:?} is not a route such as \"GET /a/{{0}}\"")]
+    Malformed { route: String },
+    #[error("the route {route:?} has {error}")]
+    Template { route: String, error: TemplateError },
+    #[error("the route {route:?} has a parameter in a query key")]
+    ParameterInQueryKey { route: String },
+    #[error("the route {route:?} leaves {count} arguments for the body")]
+    SeveralBodies { route: String, count: usize },
+    #[error("a path parameter is null, empty or only dots")]
+    InvalidPathParameter,
+}
+
+/// Error from parsing a path segment or a query value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TemplateError {
+    #[error("a `{{` without a `}}`")]
+    UnclosedBrace,
+    #[error("no argument for {{{name}}}")]
+    UnknownParameter { name: String },
+}
+
 #[derive(Debug, PartialEq, Eq)]
 enum TemplatePart<'a> {
     Literal(&'a str),
@@ -42,12 +66,17 @@ pub(super) struct Route<'a> {
 
 impl<'a> Template<'a> {
     /// Parses a template. `index_of` returns the parameter that a name refers to.
-    fn parse(text: &'a str, index_of: &dyn Fn(&str) -> Option<usize>) -> Result<Self, String> {
+    fn parse(
+        text: &'a str,
+        index_of: &dyn Fn(&str) -> Option<usize>,
+    ) -> Result<Self, TemplateError> {
         let mut parts = Vec::new();
         let mut rest = text;
         while let Some((literal, after)) = rest.split_once('{') {
-            let (name, after) = after.split_once('}').ok_or("a `{` without a `}`")?;
-            let index = index_of(name).ok_or_else(|| format!("no argument for {{{name}}}"))?;
+            let (name, after) = after.split_once('}').ok_or(TemplateError::UnclosedBrace)?;
+            let index = index_of(name).ok_or_else(|| TemplateError::UnknownParameter {
+                name: name.to_owned(),
+            })?;
             parts.extend([
                 TemplatePart::Literal(literal),
                 TemplatePart::Parameter(index),
@@ -121,10 +150,10 @@ impl<'a> Route<'a> {
         text: &'a str,
         names: &[(&str, bool)],
         count: usize,
-    ) -> Result<Self, String> {
-        let (verb, uri) = text
-            .split_once(" /")
-            .ok_or_else(|| format!("{text:?} is not a route such as \"GET /a/{{0}}\""))?;
+    ) -> Result<Self, RouteError> {
+        let (verb, uri) = text.split_once(" /").ok_or_else(|| RouteError::Malformed {
+            route: text.to_owned(),
+        })?;
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
 
         // A placeholder names a parameter, or gives its position.
@@ -134,8 +163,10 @@ impl<'a> Route<'a> {
             index.filter(|index| *index < count)
         };
         let template = |part| {
-            Template::parse(part, &index_of)
-                .map_err(|reason| format!("the route {text:?} has {reason}"))
+            Template::parse(part, &index_of).map_err(|error| RouteError::Template {
+                route: text.to_owned(),
+                error,
+            })
         };
         let segments: Vec<_> = path.split('/').map(template).collect::<Result<_, _>>()?;
         let query: Vec<_> = query
@@ -143,9 +174,11 @@ impl<'a> Route<'a> {
             .filter(|pair| !pair.is_empty())
             .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
             .map(|(key, value)| Ok((key, template(value)?)))
-            .collect::<Result<_, String>>()?;
+            .collect::<Result<_, RouteError>>()?;
         if query.iter().any(|(key, _)| key.contains('{')) {
-            return Err(format!("the route {text:?} has a parameter in a query key"));
+            return Err(RouteError::ParameterInQueryKey {
+                route: text.to_owned(),
+            });
         }
 
         // The one argument that the URL does not use becomes the body.
@@ -153,10 +186,10 @@ impl<'a> Route<'a> {
         let used: Vec<usize> = templates.flat_map(Template::parameters).collect();
         let mut unused: Vec<usize> = (0..count).filter(|index| !used.contains(index)).collect();
         if unused.len() > 1 {
-            return Err(format!(
-                "the route {text:?} leaves {} arguments for the body",
-                unused.len()
-            ));
+            return Err(RouteError::SeveralBodies {
+                route: text.to_owned(),
+                count: unused.len(),
+            });
         }
 
         Ok(Self {
@@ -213,7 +246,11 @@ impl<'a> Route<'a> {
     }
 
     /// Returns the path and query for `arguments`. A null query parameter is left out.
-    pub(super) fn expand(&self, arguments: &[Json], lists: ListStyle) -> Result<String, String> {
+    pub(super) fn expand(
+        &self,
+        arguments: &[Json],
+        lists: ListStyle,
+    ) -> Result<String, RouteError> {
         let mut uri = String::new();
         for segment in &self.segments {
             // These values would address another resource.
@@ -222,7 +259,7 @@ impl<'a> Route<'a> {
             };
             let text = segment.expand(arguments).filter(is_valid);
             uri += "/";
-            uri += &text.ok_or("a path parameter is null, empty or only dots")?;
+            uri += &text.ok_or(RouteError::InvalidPathParameter)?;
         }
 
         let pairs = self.query.iter().flat_map(|(key, template)| {
@@ -257,6 +294,7 @@ mod tests {
             assert!(
                 Route::parse(route, &[], count)
                     .unwrap_err()
+                    .to_string()
                     .contains(reason),
                 "{route}"
             );

@@ -382,7 +382,11 @@ impl Router {
                 ValueEncoding::Plain,
                 Finish::new(reply, context),
             ),
-            Err(reason) => reply.fail(Rejection::BadRequest, StatusCode::BAD_REQUEST, &reason),
+            Err(error) => reply.fail(
+                Rejection::BadRequest,
+                StatusCode::BAD_REQUEST,
+                &error.to_string(),
+            ),
         }
     }
 }
@@ -532,7 +536,9 @@ impl Respond for RestReply {
         let json = match value {
             Payload::Content(json) => json.to_vec(),
             Payload::Hessian(value) => {
-                to_plain_json(&to_json(1, &|encoder| value.encode(encoder))?[0]).into_bytes()
+                let values = to_json(1, &|encoder| value.encode(encoder))
+                    .map_err(|error| error.to_string())?;
+                to_plain_json(&values[0]).into_bytes()
             }
         };
 

@@ -9,7 +9,7 @@ use diwan_core_net::Connection;
 use diwan_wire_hessian::{
     Decoder, Dialect, Encode, Encoder, Kind, Limits, Throwable, Value, ValueRef, array_of,
 };
-use diwan_wire_java::{from_plain_json, generalize, realize};
+use diwan_wire_java::{ConversionError, TooComplex, from_plain_json, generalize, realize};
 
 use super::{
     Dispatcher, Finish, MethodEntry, Payload, Rejection, RequestTarget, Respond, SendResult,
@@ -75,7 +75,7 @@ impl Dispatcher {
                             finish,
                         );
                     }
-                    Err(error_text) => Some(format!("invalid generic call: {error_text}")),
+                    Err(error) => Some(format!("invalid generic call: {error}")),
                 }
             }
             _ => {
@@ -96,6 +96,21 @@ impl Dispatcher {
 /// The generic mode in which the result is not converted to maps.
 const RAW_RETURN: &str = "raw.return";
 
+/// The reason why the arguments of `$invoke` are invalid.
+#[derive(Debug, thiserror::Error)]
+enum GenericCallError {
+    #[error("the mode {0:?} is not supported; use generic=true")]
+    UnsupportedMode(String),
+    #[error("the method name is not a string")]
+    MethodNameNotString,
+    #[error(transparent)]
+    Hessian(#[from] diwan_wire_hessian::Error),
+    #[error(transparent)]
+    Conversion(#[from] ConversionError),
+    #[error(transparent)]
+    TooComplex(#[from] TooComplex),
+}
+
 /// The decoded arguments of `$invoke(method, types, arguments)`.
 struct GenericCall<'e> {
     method: String,
@@ -110,20 +125,18 @@ impl<'e> GenericCall<'e> {
         decoder: &mut Decoder<'_>,
         entry: &'e ServiceEntry,
         context: &Context,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, GenericCallError> {
         let mode = context.entry("generic").unwrap_or("true");
         if !["true", "false", "", RAW_RETURN].contains(&mode) {
-            return Err(format!(
-                "the mode {mode:?} is not supported; use generic=true"
-            ));
+            return Err(GenericCallError::UnsupportedMode(mode.to_owned()));
         }
 
-        let values = decoder.values(3).map_err(|error| error.to_string())?;
+        let values = decoder.values(3)?;
         let types = &values[1];
         let argument_values = &values[2];
         let method = values[0]
             .as_str()
-            .ok_or("the method name is not a string")?;
+            .ok_or(GenericCallError::MethodNameNotString)?;
         let types = types
             .items()
             .map(|name| class_name(name.as_str().unwrap_or_default()));
@@ -165,14 +178,13 @@ fn write_argument(
     value: ValueRef<'_>,
     declared: &str,
     encoder: &mut Encoder<'_>,
-) -> Result<(), String> {
+) -> Result<(), GenericCallError> {
     match value.kind() {
         // Gateways pass numbers and dates as strings.
-        Kind::Str(text) => from_plain_json(&text.into(), Some(declared))
-            .map(|converted| converted.encode(encoder))
-            .map_err(|error| error.to_string()),
-        _ => realize(value, encoder).map_err(|error| error.to_string()),
+        Kind::Str(text) => from_plain_json(&text.into(), Some(declared))?.encode(encoder),
+        _ => realize(value, encoder)?,
     }
+    Ok(())
 }
 
 /// Sends the result of a generic call, in which the application's objects are maps.
@@ -203,13 +215,14 @@ impl<R: Respond> Respond for GenericReply<R> {
         value.encode(&mut encoder);
         drop(encoder);
 
+        let typed_value = decode_value(&typed).map_err(|error| error.to_string())?;
         generalize(
-            decode_value(&typed)?.root(),
+            typed_value.root(),
             &mut Encoder::new(Dialect::Final, &mut general),
         )
         .map_err(|error| error.to_string())?;
-        self.0
-            .send_value(Payload::Hessian(&decode_value(&general)?), entries)
+        let general_value = decode_value(&general).map_err(|error| error.to_string())?;
+        self.0.send_value(Payload::Hessian(&general_value), entries)
     }
 
     fn send_exception(
@@ -250,7 +263,7 @@ fn generic_exception(exception: &dyn Encode) -> Option<Throwable> {
     Some(generic)
 }
 
-fn decode_value(bytes: &[u8]) -> Result<Value<'_>, String> {
+fn decode_value(bytes: &[u8]) -> diwan_wire_hessian::Result<Value<'_>> {
     let mut decoder = Decoder::with(bytes, Some(Dialect::Final), Limits::default());
-    decoder.value().map_err(|error| error.to_string())
+    decoder.value()
 }

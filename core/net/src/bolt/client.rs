@@ -196,7 +196,8 @@ impl ConnectionTask {
                     }
                     reason
                 }
-                Err(reason) => {
+                Err(error) => {
+                    let reason = error.to_string();
                     Stats::add(&self.shared.stats.connect_failed, 1);
                     self.report_event(&ClientEvent::ConnectFailed(self.peer.addr, reason.clone()));
                     reason
@@ -229,7 +230,7 @@ impl ConnectionTask {
         }
     }
 
-    async fn connect(&self) -> Result<Stream, String> {
+    async fn connect(&self) -> io::Result<Stream> {
         let attempt = async {
             let stream = TcpStream::connect(self.peer.addr).await?;
             stream.set_nodelay(true)?;
@@ -253,9 +254,11 @@ impl ConnectionTask {
 
         let limit = self.options.connect_timeout;
         match timeout(limit, attempt).await {
-            Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("no connection within {limit:?}")),
+            Ok(result) => result,
+            Err(_) => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("no connection within {limit:?}"),
+            )),
         }
     }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 pub use call::{CallError, Incoming, OwnedFrame};
 pub use client::{Client, ClientEvent, ClientEvents};
-pub use opening::{Opening, OpeningFactory};
+pub use opening::{Opening, OpeningError, OpeningFactory};
 pub use options::{ClientOptions, SessionOptions};
 pub use peer::{Call, Peer, PeerState};
 pub use responder::Responder;

@@ -7,6 +7,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::OwnedFrame;
 use crate::stream::Stream;
 
+/// The reason why a handshake failed. Each [`Opening`] has its own error type.
+pub type OpeningError = Box<dyn std::error::Error + Send + Sync>;
+
 /// A handshake that a client performs on each new connection, as a sequence of requests and
 /// responses. Calls wait until it completes. A failed handshake counts as a failed connection
 /// attempt.
@@ -17,7 +20,11 @@ pub trait Opening {
     /// # Errors
     ///
     /// Returns the reason why the connection must not be used.
-    fn next(&mut self, id: u32, response: Option<&Frame<'_>>) -> Result<Option<Vec<u8>>, String>;
+    fn next(
+        &mut self,
+        id: u32,
+        response: Option<&Frame<'_>>,
+    ) -> Result<Option<Vec<u8>>, OpeningError>;
 }
 
 /// Creates the handshake of each connection.

@@ -26,8 +26,6 @@ use crate::address::{PostgresAddress, SslCheck};
 /// Error from loading the TLS settings of a connection.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TlsSetupError {
-    #[error("{0}")]
-    Unreadable(String),
     #[error("{}: {reason}", path.display())]
     InvalidFile { path: PathBuf, reason: String },
     #[error(transparent)]
@@ -47,65 +45,60 @@ impl TlsSetupError {
 #[derive(Clone)]
 pub(super) struct TlsFactory(Arc<ClientConfig>);
 
-fn read_pem_file(path: &std::path::Path) -> Result<Vec<u8>, String> {
-    diwan_core_net::read_pem(path).map_err(|error| format!("{}: {error}", path.display()))
+fn read_pem_file(path: &Path) -> Result<Vec<u8>, TlsSetupError> {
+    diwan_core_net::read_pem(path).map_err(|error| TlsSetupError::invalid_file(path, &error))
+}
+
+/// Builds a verifier that trusts the certificates in the file `ca`, and also checks the host name.
+fn build_ca_verifier(
+    ca: &Path,
+    provider: &Arc<rustls::crypto::CryptoProvider>,
+) -> Result<Arc<WebPkiServerVerifier>, TlsSetupError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(&read_pem_file(ca)?) {
+        let certificate = certificate.map_err(|error| TlsSetupError::invalid_file(ca, &error))?;
+        roots
+            .add(certificate)
+            .map_err(|error| TlsSetupError::invalid_file(ca, &error))?;
+    }
+
+    WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone())
+        .build()
+        .map_err(|error| TlsSetupError::invalid_file(ca, &error))
 }
 
 impl TlsFactory {
+    /// Builds the TLS configuration of an address: how the server's certificate is checked, and the
+    /// optional client certificate.
     pub(super) fn new(address: &PostgresAddress) -> Result<Self, TlsSetupError> {
         let files = &address.tls;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
 
-        let check: Arc<dyn ServerCertVerifier> = match (address.check, &files.ca) {
+        let verifier: Arc<dyn ServerCertVerifier> = match (address.check, &files.ca) {
             (SslCheck::Nothing, _) | (_, None) => Arc::new(AnyHostVerifier {
                 authority: None,
                 algorithms: provider.signature_verification_algorithms,
             }),
-            (check, Some(ca)) => {
-                let mut roots = RootCertStore::empty();
-                for certificate in CertificateDer::pem_slice_iter(
-                    &read_pem_file(ca).map_err(TlsSetupError::Unreadable)?,
-                ) {
-                    let certificate =
-                        certificate.map_err(|error| TlsSetupError::invalid_file(ca, &error))?;
-                    roots
-                        .add(certificate)
-                        .map_err(|error| TlsSetupError::invalid_file(ca, &error))?;
-                }
-
-                let verifier =
-                    WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
-                let verifier = verifier
-                    .build()
-                    .map_err(|error| TlsSetupError::invalid_file(ca, &error))?;
-
-                match check {
-                    SslCheck::Host => verifier,
-                    _ => Arc::new(AnyHostVerifier {
-                        authority: Some(verifier),
-                        algorithms: provider.signature_verification_algorithms,
-                    }),
-                }
-            }
+            (SslCheck::Host, Some(ca)) => build_ca_verifier(ca, &provider)?,
+            (SslCheck::Authority, Some(ca)) => Arc::new(AnyHostVerifier {
+                authority: Some(build_ca_verifier(ca, &provider)?),
+                algorithms: provider.signature_verification_algorithms,
+            }),
         };
 
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .dangerous()
-            .with_custom_certificate_verifier(check);
+            .with_custom_certificate_verifier(verifier);
 
         let config = match &files.identity {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
-                let chain = CertificateDer::pem_slice_iter(
-                    &read_pem_file(certificate).map_err(TlsSetupError::Unreadable)?,
-                )
-                .collect::<Result<_, _>>()
-                .map_err(|error| TlsSetupError::invalid_file(certificate, &error))?;
-                let key = PrivateKeyDer::from_pem_slice(
-                    &read_pem_file(key).map_err(TlsSetupError::Unreadable)?,
-                )
-                .map_err(|error| TlsSetupError::invalid_file(key, &error))?;
+                let chain = CertificateDer::pem_slice_iter(&read_pem_file(certificate)?)
+                    .collect::<Result<_, _>>()
+                    .map_err(|error| TlsSetupError::invalid_file(certificate, &error))?;
+                let key = PrivateKeyDer::from_pem_slice(&read_pem_file(key)?)
+                    .map_err(|error| TlsSetupError::invalid_file(key, &error))?;
                 config.with_client_auth_cert(chain, key)?
             }
         };

@@ -10,8 +10,54 @@ use crate::types::{Types, raw_type_name, type_argument};
 
 /// A JSON value does not fit its Java type. The message names the field.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct ConversionError(String);
+pub enum ConversionError {
+    /// `value` describes the JSON value, and `expected` names the Java type.
+    #[error("{value} is not a valid {expected}")]
+    Mismatch { value: String, expected: String },
+    #[error(
+        "{text:?} is not a valid {class} (expected milliseconds, 2020-09-13 20:26:40 or 2020-09-13T20:26:40+08:00)"
+    )]
+    Date { text: String, class: String },
+    #[error("{text:?} is not a valid {class} (expected one of {})", constants.join(", "))]
+    EnumConstant {
+        text: String,
+        class: String,
+        constants: Vec<String>,
+    },
+    /// A marker such as `$enum` has a value of the wrong form.
+    #[error("\"{marker}\" must be {expected}")]
+    Marker {
+        marker: &'static str,
+        expected: &'static str,
+    },
+    #[error("a value with a cycle cannot be sent")]
+    Cycle,
+    /// An error inside a list element, a map entry or a field, which `location` names.
+    #[error("{location}: {error}")]
+    Nested { location: String, error: Box<Self> },
+}
+
+impl ConversionError {
+    fn mismatch(value: impl ToString, expected: &str) -> Self {
+        Self::Mismatch {
+            value: value.to_string(),
+            expected: expected.to_owned(),
+        }
+    }
+
+    fn marker(marker: &'static str, expected: &'static str) -> Self {
+        Self::Marker { marker, expected }
+    }
+
+    fn at(self, location: String) -> Self {
+        Self::Nested {
+            location,
+            error: Box::new(self),
+        }
+    }
+}
+
+type Converted = Result<Value<'static>, ConversionError>;
 
 /// Converts JSON to a value of the declared type, or of an inferred type if there is none. Also
 /// returns the type's name for the method signature.
@@ -20,7 +66,7 @@ pub fn to_value(
     declared: Option<&str>,
     types: &Types,
 ) -> Result<(Value<'static>, String), ConversionError> {
-    let value = convert_json(json, declared, types).map_err(ConversionError)?;
+    let value = convert_json(json, declared, types)?;
     let signature = match declared {
         Some(declared) => raw_type_name(declared).to_owned(),
         None => infer_type(json).signature().to_owned(),
@@ -129,25 +175,15 @@ fn is_map_class(class: &str) -> bool {
     class.starts_with("java.util.") && class.ends_with("Map")
 }
 
-fn convert_json(
-    json: &Json,
-    declared: Option<&str>,
-    types: &Types,
-) -> Result<Value<'static>, String> {
+fn convert_json(json: &Json, declared: Option<&str>, types: &Types) -> Converted {
     let declared = declared.filter(|class| !is_general_type(raw_type_name(class)));
-    let mismatch = |description: &str| {
-        format!(
-            "{description} is not a valid {}",
-            declared.unwrap_or_default()
-        )
-    };
     match json {
         Json::Null => Ok(Value::null()),
         Json::Bool(flag) => match declared.map(raw_type_name) {
             Some("java.lang.String") => Ok(Value::str(flag.to_string())),
-            Some(class) if is_numeric_type(class) || types.is_object(class) => {
-                Err(mismatch(&flag.to_string()))
-            }
+            Some(class) if is_numeric_type(class) || types.is_object(class) => Err(
+                ConversionError::mismatch(flag, declared.unwrap_or_default()),
+            ),
             _ => Ok(Value::bool(*flag)),
         },
         Json::Number(number) => convert_number(number, declared.map(raw_type_name), types),
@@ -182,13 +218,11 @@ fn is_numeric_type(declared: &str) -> bool {
     )
 }
 
-fn convert_number(
-    number: &Number,
-    declared: Option<&str>,
-    types: &Types,
-) -> Result<Value<'static>, String> {
+/// Converts a number to the declared type. Without one, it becomes the first of `int`, `long` and
+/// `double` that can hold it.
+fn convert_number(number: &Number, declared: Option<&str>, types: &Types) -> Converted {
     let integer = number.as_i64();
-    let mismatch = |expected: &str| format!("{number} is not a valid {expected}");
+    let mismatch = |expected: &str| ConversionError::mismatch(number, expected);
     let int_in_range = |expected: &str, min: i64, max: i64| {
         let int = integer.filter(|candidate| (min..=max).contains(candidate));
         let int = int.and_then(|candidate| i32::try_from(candidate).ok());
@@ -255,16 +289,13 @@ fn date_value(ms: i64, class: &str) -> Value<'static> {
     }
 }
 
-fn convert_string(
-    text: &str,
-    declared: Option<&str>,
-    types: &Types,
-) -> Result<Value<'static>, String> {
+/// Converts a string to the declared type, by parsing it unless that type is a string.
+fn convert_string(text: &str, declared: Option<&str>, types: &Types) -> Converted {
     let as_string = || Ok(Value::str(text.to_owned()));
     let Some(class) = declared else {
         return as_string();
     };
-    let mismatch = || format!("{text:?} is not a valid {class}");
+    let mismatch = || string_mismatch(text, class);
 
     match class {
         "java.lang.String" | "java.lang.CharSequence" => as_string(),
@@ -272,55 +303,16 @@ fn convert_string(
             1 => as_string(),
             _ => Err(mismatch()),
         },
-        "java.math.BigDecimal" => {
-            if is_decimal(text) {
-                Ok(Value::object(
-                    class,
-                    [("value", Value::str(text.to_owned()))],
-                ))
-            } else {
-                Err(mismatch())
-            }
-        }
-        "java.math.BigInteger" => {
-            let number: BigInteger = text.parse().map_err(|_| mismatch())?;
-            let mut bytes = Vec::new();
-            Encoder::new(Dialect::Draft, &mut bytes).value(&number);
-            let value = Decoder::new(&bytes).value().map_err(|_| mismatch())?;
-            Ok(value.into_owned())
-        }
-        "java.util.UUID" => {
-            let digits: String = text.split('-').collect();
-            let is_uuid = text.len() == 36 && digits.len() == 32 && digits.is_ascii();
-            let bits = |part: &str| {
-                u64::from_str_radix(part, 16)
-                    .ok()
-                    .map(|half| Value::long(half as i64))
-            };
-            let high_bits = is_uuid.then(|| bits(&digits[..16])).flatten();
-            let (high_bits, low_bits) = high_bits
-                .zip(bits(digits.get(16..).unwrap_or("")))
-                .ok_or_else(mismatch)?;
-            Ok(Value::object(
-                class,
-                [("mostSigBits", high_bits), ("leastSigBits", low_bits)],
-            ))
-        }
+        "java.math.BigDecimal" if is_decimal(text) => Ok(Value::object(
+            class,
+            [("value", Value::str(text.to_owned()))],
+        )),
+        "java.math.BigDecimal" => Err(mismatch()),
+        "java.math.BigInteger" => parse_big_integer(text).ok_or_else(mismatch),
+        "java.util.UUID" => parse_uuid(text).ok_or_else(mismatch),
         "boolean" | "java.lang.Boolean" => text.parse().map(Value::bool).map_err(|_| mismatch()),
         "java.util.Date" | "java.sql.Timestamp" | "java.sql.Date" | "java.sql.Time"
-        | "java.util.Calendar" => {
-            let parse_time_of_day = || {
-                time::parse_date_ms(&format!("1970-01-01T{text}"))
-                    .filter(|_| class == "java.sql.Time")
-            };
-            let ms = time::parse_date_ms(text).or_else(parse_time_of_day).ok_or_else(|| {
-                format!(
-                    "{} (expected milliseconds, 2020-09-13 20:26:40 or 2020-09-13T20:26:40+08:00)",
-                    mismatch()
-                )
-            })?;
-            Ok(date_value(ms, class))
-        }
+        | "java.util.Calendar" => convert_date(text, class),
         "double" | "float" | "java.lang.Double" | "java.lang.Float" => {
             let double = text
                 .parse()
@@ -337,18 +329,66 @@ fn convert_string(
         "java.lang.Enum" => Ok(enum_constant(class, text)),
         _ if class.starts_with("java.") || class.starts_with('[') => as_string(),
         // A string for an application class can only be an enum constant.
-        _ => match types.enum_constants(class) {
-            Some(constants) if constants.iter().any(|candidate| candidate == text) => {
-                Ok(enum_constant(class, text))
-            }
-            Some(constants) => Err(format!(
-                "{} (expected one of {})",
-                mismatch(),
-                constants.join(", ")
-            )),
-            None if types.is_object(class) => Err(mismatch()),
-            None => Ok(enum_constant(class, text)),
-        },
+        _ => convert_enum_name(text, class, types),
+    }
+}
+
+fn string_mismatch(text: &str, class: &str) -> ConversionError {
+    ConversionError::mismatch(format_args!("{text:?}"), class)
+}
+
+/// Parses a `BigInteger`. Its Java fields are obtained by encoding it and decoding the result.
+fn parse_big_integer(text: &str) -> Option<Value<'static>> {
+    let number: BigInteger = text.parse().ok()?;
+    let mut bytes = Vec::new();
+    Encoder::new(Dialect::Draft, &mut bytes).value(&number);
+    Some(Decoder::new(&bytes).value().ok()?.into_owned())
+}
+
+fn parse_uuid(text: &str) -> Option<Value<'static>> {
+    let digits: String = text.split('-').collect();
+    let is_uuid = text.len() == 36 && digits.len() == 32 && digits.is_ascii();
+    if !is_uuid {
+        return None;
+    }
+
+    let bits = |part: &str| {
+        u64::from_str_radix(part, 16)
+            .ok()
+            .map(|half| Value::long(half as i64))
+    };
+    let fields = [
+        ("mostSigBits", bits(&digits[..16])?),
+        ("leastSigBits", bits(&digits[16..])?),
+    ];
+    Some(Value::object("java.util.UUID", fields))
+}
+
+/// Converts a date, or for `java.sql.Time` also a time of day, to the date class `class`.
+fn convert_date(text: &str, class: &str) -> Converted {
+    let parse_time_of_day =
+        || time::parse_date_ms(&format!("1970-01-01T{text}")).filter(|_| class == "java.sql.Time");
+    let ms = time::parse_date_ms(text).or_else(parse_time_of_day);
+    let ms = ms.ok_or_else(|| ConversionError::Date {
+        text: text.to_owned(),
+        class: class.to_owned(),
+    })?;
+    Ok(date_value(ms, class))
+}
+
+/// Converts a name to a constant of `class`. If the class is unknown, it is assumed to be an enum.
+fn convert_enum_name(text: &str, class: &str, types: &Types) -> Converted {
+    match types.enum_constants(class) {
+        Some(constants) if constants.iter().any(|candidate| candidate == text) => {
+            Ok(enum_constant(class, text))
+        }
+        Some(constants) => Err(ConversionError::EnumConstant {
+            text: text.to_owned(),
+            class: class.to_owned(),
+            constants: constants.to_vec(),
+        }),
+        None if types.is_object(class) => Err(string_mismatch(text, class)),
+        None => Ok(enum_constant(class, text)),
     }
 }
 
@@ -367,11 +407,8 @@ fn enum_constant(class: &str, name: &str) -> Value<'static> {
     Value::object(class, [("name", Value::str(name.to_owned()))])
 }
 
-fn convert_list(
-    items: &[Json],
-    declared: Option<&str>,
-    types: &Types,
-) -> Result<Value<'static>, String> {
+/// Converts a JSON array to the declared array or collection, or else to an untyped list.
+fn convert_list(items: &[Json], declared: Option<&str>, types: &Types) -> Converted {
     if let Some((class, items)) = split_typed_list(items) {
         return convert_list(items, declared.or(Some(class)), types);
     }
@@ -380,7 +417,7 @@ fn convert_list(
     if let Some(class) = class
         && (is_numeric_type(class) || class == "java.lang.String" || types.is_object(class))
     {
-        return Err(format!("a list is not a valid {class}"));
+        return Err(ConversionError::mismatch("a list", class));
     }
 
     // `byte[]` and `char[]` are not encoded as lists, but as bytes and as a string.
@@ -390,6 +427,7 @@ fn convert_list(
     let array = element.map(array_class);
     let element_type = element.or_else(|| declared.and_then(|declared| type_argument(declared, 0)));
 
+    // An untyped list becomes an `ArrayList`. Any other collection has to name its class.
     let class = match class {
         Some("java.util.Set") => Some("java.util.HashSet"),
         Some(class) if class.starts_with("java.util.") => {
@@ -402,21 +440,17 @@ fn convert_list(
         _ => array.as_deref(),
     };
 
-    let item = |(index, item)| {
-        convert_json(item, element_type, types).map_err(|error| format!("element {index}: {error}"))
+    let convert_item = |(index, item)| {
+        convert_json(item, element_type, types)
+            .map_err(|error| error.at(format!("element {index}")))
     };
-    let items = items.iter().enumerate().map(item);
-    Ok(Value::list(
-        class,
-        items.collect::<Result<Vec<_>, String>>()?,
-    ))
+    let items = items.iter().enumerate().map(convert_item);
+    Ok(Value::list(class, items.collect::<Result<Vec<_>, _>>()?))
 }
 
-fn convert_object(
-    fields: &Map<String, Json>,
-    declared: Option<&str>,
-    types: &Types,
-) -> Result<Value<'static>, String> {
+/// Converts a JSON object to the value that a marker describes, to an object of an application
+/// class, or to a map.
+fn convert_object(fields: &Map<String, Json>, declared: Option<&str>, types: &Types) -> Converted {
     // The keys of a declared map are the user's own.
     let is_declared_map = declared.map(raw_type_name).is_some_and(is_map_class);
     let marker = find_marker(fields).filter(|(key, _)| !is_declared_map || *key == "$map");
@@ -429,50 +463,61 @@ fn convert_object(
         Some(Json::String(class)) => {
             Some(class.as_str()).filter(|class| is_application_class(class))
         }
-        Some(_) => return Err("\"$class\" must be a string".into()),
+        Some(_) => return Err(ConversionError::marker("$class", "a string")),
         // Without an explicit class, use the declared type.
         None => declared
             .map(raw_type_name)
             .filter(|class| is_application_class(class)),
     };
 
-    let Some(class) = class else {
-        let type_hint = |index| declared.and_then(|declared| type_argument(declared, index));
-        if let Some(declared) = declared
-            && (is_numeric_type(declared)
-                || matches!(
-                    raw_type_name(declared),
-                    "java.lang.String" | "boolean" | "java.util.List"
-                ))
-        {
-            return Err(format!("an object is not a valid {declared}"));
-        }
+    match class {
+        Some(class) => convert_to_class(fields, class, types),
+        None => convert_to_map(fields, declared, types),
+    }
+}
 
-        let names_jdk_class = |key: &str, value: &Json| {
-            is_class_key(key)
-                && value.as_str().is_some_and(|name| {
-                    is_map_class(name) || !is_declared_map && name.starts_with("java.")
-                })
-        };
-        let entries = fields.iter();
-        let entries = entries.filter(|(key, value)| !names_jdk_class(key, value));
-        let entries = entries.map(|(key, json)| {
-            let data = type_hint(1)
-                .filter(|class| is_general_type(class))
-                .map(|_| escape_unknown_types(json, types));
-            let value = convert_json(data.as_ref().unwrap_or(json), type_hint(1), types)
-                .map_err(|error| format!("{key}: {error}"))?;
-            Ok((
-                convert_json(&Json::from(key.as_str()), type_hint(0), types)?,
-                value,
+/// Converts a JSON object to a map, whose key and value types come from `declared`.
+fn convert_to_map(fields: &Map<String, Json>, declared: Option<&str>, types: &Types) -> Converted {
+    if let Some(declared) = declared
+        && (is_numeric_type(declared)
+            || matches!(
+                raw_type_name(declared),
+                "java.lang.String" | "boolean" | "java.util.List"
             ))
-        });
-        return Ok(Value::map(
-            None,
-            entries.collect::<Result<Vec<_>, String>>()?,
-        ));
+    {
+        return Err(ConversionError::mismatch("an object", declared));
+    }
+
+    // An entry such as `"@type": "java.util.HashMap"` describes the map, and is not part of it.
+    let is_declared_map = declared.map(raw_type_name).is_some_and(is_map_class);
+    let names_jdk_class = |key: &str, value: &Json| {
+        is_class_key(key)
+            && value.as_str().is_some_and(|name| {
+                is_map_class(name) || !is_declared_map && name.starts_with("java.")
+            })
     };
 
+    let type_hint = |index| declared.and_then(|declared| type_argument(declared, index));
+    let mut entries = Vec::with_capacity(fields.len());
+    for (key, json) in fields
+        .iter()
+        .filter(|(key, value)| !names_jdk_class(key, value))
+    {
+        let escaped = type_hint(1)
+            .filter(|class| is_general_type(class))
+            .map(|_| escape_unknown_types(json, types));
+        let value = convert_json(escaped.as_ref().unwrap_or(json), type_hint(1), types)
+            .map_err(|error| error.at(key.clone()))?;
+        entries.push((
+            convert_json(&Json::from(key.as_str()), type_hint(0), types)?,
+            value,
+        ));
+    }
+    Ok(Value::map(None, entries))
+}
+
+/// Converts a JSON object to an object or an enum constant of an application class.
+fn convert_to_class(fields: &Map<String, Json>, class: &str, types: &Types) -> Converted {
     if types.enum_constants(class).is_some()
         && let Some(Json::String(name)) = fields.get("name")
     {
@@ -496,7 +541,7 @@ fn convert_object(
         let value = convert_json(json, type_hint, types);
         values.push((
             name,
-            value.map_err(|error| format!("{class}.{name}: {error}"))?,
+            value.map_err(|error| error.at(format!("{class}.{name}")))?,
         ));
     }
     Ok(Value::object(class, values))
@@ -542,23 +587,28 @@ fn is_application_class(class: &str) -> bool {
     !is_jdk_class && is_name && class.contains('.')
 }
 
+/// Converts an object with a marker, such as `{"$decimal": "1.5"}`. `inner` is the marker's value,
+/// and `class` that of an additional `$class`.
 fn convert_marker(
     key: &str,
     inner: &Json,
     class: Option<&Json>,
     declared: Option<&str>,
     types: &Types,
-) -> Result<Value<'static>, String> {
+) -> Converted {
     match key {
         "$bytes" => return convert_hex_bytes(inner),
         "$enum" => {
             let class_and_name = inner.as_str().and_then(|text| text.rsplit_once('.'));
-            let (class, name) =
-                class_and_name.ok_or("\"$enum\" must be a string such as com.x.Color.RED")?;
+            let (class, name) = class_and_name.ok_or(ConversionError::marker(
+                "$enum",
+                "a string such as com.x.Color.RED",
+            ))?;
             return Ok(enum_constant(class, name));
         }
         "$map" => {
-            let pairs = inner.as_array().ok_or("\"$map\" must be a list of pairs")?;
+            let not_pairs = || ConversionError::marker("$map", "a list of pairs");
+            let pairs = inner.as_array().ok_or_else(not_pairs)?;
             let argument_type =
                 |index| declared.and_then(|declared| type_argument(declared, index));
             let pair = |pair: &Json| match pair.as_array().map(Vec::as_slice) {
@@ -566,15 +616,16 @@ fn convert_marker(
                     convert_json(key, argument_type(0), types)?,
                     convert_json(value, argument_type(1), types)?,
                 )),
-                _ => Err("\"$map\" must be a list of pairs".to_owned()),
+                _ => Err(not_pairs()),
             };
-            let pairs: Result<Vec<_>, String> = pairs.iter().map(pair).collect();
+            let pairs: Result<Vec<_>, _> = pairs.iter().map(pair).collect();
             return Ok(Value::map(None, pairs?));
         }
         _ => {}
     }
 
-    let marker_class = class_of_marker(key).ok_or("a value with a cycle cannot be sent")?;
+    // `$cycle` is the only other marker without a class.
+    let marker_class = class_of_marker(key).ok_or(ConversionError::Cycle)?;
     // A declared numeric or string type overrides a numeric marker, such as `$decimal` for a
     // `double`.
     let marker_class = class.and_then(Json::as_str).unwrap_or(marker_class);
@@ -588,8 +639,11 @@ fn convert_marker(
     }
 }
 
-fn convert_hex_bytes(json: &Json) -> Result<Value<'static>, String> {
+fn convert_hex_bytes(json: &Json) -> Converted {
     let bytes = json.as_str().and_then(|digits| hex::decode(digits).ok());
-    let bytes = bytes.ok_or("\"$bytes\" must be an even number of hexadecimal digits")?;
+    let bytes = bytes.ok_or(ConversionError::marker(
+        "$bytes",
+        "an even number of hexadecimal digits",
+    ))?;
     Ok(Value::bytes(bytes))
 }

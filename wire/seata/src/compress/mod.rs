@@ -5,7 +5,7 @@ mod lz4;
 mod zstd;
 
 use std::borrow::Cow;
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use flate2::write::{GzEncoder, ZlibEncoder};
@@ -99,15 +99,15 @@ pub(crate) fn decompress_body(
         Compressor::Gzip => read_limited(MultiGzDecoder::new(bytes)),
         Compressor::Deflater => read_limited(ZlibDecoder::new(bytes)),
         Compressor::Zstd => zstd::limited_decoder(bytes)
-            .map_err(|error| error.to_string())
+            .map_err(io::Error::other)
             .and_then(read_limited),
         Compressor::Lz4 => read_limited(lz4::frame_reader(bytes)),
         Compressor::Lz4Blocks => return lz4::decompress_blocks(bytes).map(Cow::Owned),
     };
 
-    let plain = result.map_err(|message| CompressionError::Broken {
+    let plain = result.map_err(|error| CompressionError::Broken {
         compressor,
-        why: message,
+        why: error.to_string(),
     })?;
     if plain.len() > BODY_BYTES_MAX {
         Err(CompressionError::TooLarge)
@@ -117,7 +117,7 @@ pub(crate) fn decompress_body(
 }
 
 /// Reads at most one byte more than the limit, so that the caller can detect an oversized body.
-fn read_limited(reader: impl Read) -> Result<Vec<u8>, String> {
+fn read_limited(reader: impl Read) -> io::Result<Vec<u8>> {
     let mut plain = Vec::new();
     let mut reader = reader.take(BODY_BYTES_MAX as u64 + 1);
     let mut result = reader
@@ -131,10 +131,7 @@ fn read_limited(reader: impl Read) -> Result<Vec<u8>, String> {
         result = reader.read_to_end(&mut plain);
     }
 
-    match result {
-        Ok(_) => Ok(plain),
-        Err(error) => Err(error.to_string()),
-    }
+    result.map(|_| plain)
 }
 
 /// Appends `bytes` in compressed form.

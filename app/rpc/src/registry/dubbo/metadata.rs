@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::store::{Parameters, Record, Store};
+use super::store::{Parameters, Record, Store, StoreError};
 use crate::client::{ClientMethod, Provider, StaticDiscovery};
 use crate::codec::Codecs;
 use crate::server::{MethodDescriptor, MethodWorker, ServiceDescriptor, method};
@@ -32,7 +32,7 @@ pub(super) const ENDPOINTS: &str = "dubbo.endpoints";
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MetadataError {
     #[error("{0}")]
-    Registry(String),
+    Registry(StoreError),
     #[error("invalid metadata in the registry: {0}")]
     Invalid(serde_json::Error),
     #[error("the protocol of its metadata service is not supported")]

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use diwan_app_nacos::{Instance, Key, NacosClient};
 
 use super::store::{
-    Feed, Record, RegistrationGuard, Store, Task, converted_feed, mapping_with_application,
+    Feed, Record, RegistrationGuard, Store, StoreError, Task, converted_feed,
+    mapping_with_application,
 };
 use crate::binding::ServiceKey;
 
@@ -116,14 +117,10 @@ impl Store for NacosStore {
         &'a self,
         interface: &'a str,
         application: &'a str,
-    ) -> Task<'a, Result<(), String>> {
+    ) -> Task<'a, Result<(), StoreError>> {
         Box::pin(async move {
             let key = Key::new(MAPPING_GROUP, interface);
-            let current = self
-                .client
-                .get(key.clone())
-                .await
-                .map_err(|error| error.to_string())?;
+            let current = self.client.get(key.clone()).await?;
 
             let Some(content) =
                 mapping_with_application(current.as_deref().unwrap_or_default(), application)
@@ -133,7 +130,7 @@ impl Store for NacosStore {
             self.client
                 .replace(key, current.as_deref(), &content)
                 .await
-                .map_err(|error| error.to_string())
+                .map_err(StoreError::Nacos)
         })
     }
 
@@ -141,14 +138,10 @@ impl Store for NacosStore {
         &'a self,
         application: &'a str,
         revision: &'a str,
-    ) -> Task<'a, Result<String, String>> {
+    ) -> Task<'a, Result<String, StoreError>> {
         Box::pin(async move {
             let content = self.client.get(Key::new(revision, application)).await;
-            Ok(content
-                .map_err(|error| error.to_string())?
-                .as_deref()
-                .unwrap_or_default()
-                .to_owned())
+            Ok(content?.as_deref().unwrap_or_default().to_owned())
         })
     }
 

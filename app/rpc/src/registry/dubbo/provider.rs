@@ -160,7 +160,7 @@ impl RegistryState {
                 Err(error) => {
                     tracing::warn!(
                         interface,
-                        error,
+                        error = error.to_string(),
                         "failed to add this application to a mapping; retrying"
                     );
                     backoff.next_delay()

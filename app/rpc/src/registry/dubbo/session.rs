@@ -1,19 +1,22 @@
 //! A ZooKeeper session that keeps ephemeral nodes and watches, across reconnects and expiry.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_net::Workers;
 use diwan_wire_zookeeper::{
-    Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, ErrorCode,
-    PathRequest, Record as _, Request, Response, ServerPacket, SetDataRequest, write_packet,
+    Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DecodeError, DeleteRequest,
+    ErrorCode, PathRequest, Record as _, Request, Response, ServerPacket, SetDataRequest,
+    write_packet,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use super::store::StoreError;
 use crate::registry::ZooKeeper;
 use crate::registry::zookeeper::{Connection, ancestor_paths};
 
@@ -23,6 +26,23 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// The data of nodes by their names.
 pub(super) type Nodes = BTreeMap<String, Arc<[u8]>>;
 type Outcome = Result<Response, ErrorCode>;
+
+/// The reason why a connection to ZooKeeper failed or ended.
+#[derive(Debug, thiserror::Error)]
+enum LinkError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("no connection in time")]
+    ConnectTimeout,
+    #[error("no response within {0:?}")]
+    ResponseTimeout(Duration),
+    #[error("a response without a request")]
+    UnexpectedResponse,
+    #[error("the session has expired")]
+    SessionExpired,
+}
 
 /// The part of a node that is watched.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,7 +126,7 @@ impl Session {
     }
 
     /// Sends a request, after all pending changes of ephemeral nodes. It needs a runtime.
-    pub(super) async fn request(&self, request: Request) -> Result<Outcome, String> {
+    pub(super) async fn request(&self, request: Request) -> Result<Outcome, StoreError> {
         let (sender, outcome) = oneshot::channel();
         self.0.update_state(|state| {
             state.requests.retain(|(_, sender)| !sender.is_closed());
@@ -116,7 +136,7 @@ impl Session {
             .await
             .ok()
             .and_then(Result::ok);
-        outcome.ok_or_else(|| "ZooKeeper is unavailable".to_owned())
+        outcome.ok_or(StoreError::ZooKeeperUnavailable)
     }
 }
 
@@ -168,19 +188,23 @@ async fn run_session(ensemble: &ZooKeeper, shared: &SharedSession) {
     let first = diwan_core_random::random() as usize % ensemble.servers.len().max(1);
     for server in ensemble.servers.iter().cycle().skip(first) {
         let connected = timeout(REQUEST_TIMEOUT, SessionLink::open(server, &session, shared)).await;
-        let error = match connected.unwrap_or_else(|_| Err("no connection in time".to_owned())) {
+        let result = match connected.unwrap_or(Err(LinkError::ConnectTimeout)) {
             // ZooKeeper reports an expired session by granting no timeout.
             Ok((_, granted)) if granted.timeout_ms <= 0 => {
                 session = new_session.clone();
-                "the session has expired".to_owned()
+                Err(LinkError::SessionExpired)
             }
             Ok((mut link, granted)) => {
                 (session.session_id, session.password) = (granted.session_id, granted.password);
                 last_error.clear();
-                link.serve().await.err().unwrap_or_default()
+                link.serve().await
             }
-            Err(error) => error,
+            Err(error) => Err(error),
         };
+        let error = result
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default();
 
         if shared.lock().is_stopping {
             return;
@@ -232,22 +256,17 @@ impl<'s> SessionLink<'s> {
         server: &str,
         session: &ConnectRequest,
         shared: &'s SharedSession,
-    ) -> Result<(Self, ConnectResponse), String> {
-        let stream = TcpStream::connect(server).await.and_then(|stream| {
-            stream.set_nodelay(true)?;
-            Ok(Connection::new(stream.peer_addr()?, stream))
-        });
-        let mut connection = stream.map_err(|error| error.to_string())?;
+    ) -> Result<(Self, ConnectResponse), LinkError> {
+        let stream = TcpStream::connect(server).await?;
+        stream.set_nodelay(true)?;
+        let mut connection = Connection::new(stream.peer_addr()?, stream);
 
         write_packet(connection.write_buffer(), |out| session.write(out));
         let mut granted = None;
         let granted = loop {
-            connection
-                .flush_and_read()
-                .await
-                .map_err(|error| error.to_string())?;
-            connection.drain_packets(|packet| {
-                granted = Some(ConnectResponse::decode(packet).map_err(|error| error.to_string())?);
+            connection.flush_and_read().await?;
+            connection.drain_packets::<LinkError>(|packet| {
+                granted = Some(ConnectResponse::decode(packet)?);
                 Ok(())
             })?;
             if let Some(granted) = granted.take() {
@@ -267,7 +286,7 @@ impl<'s> SessionLink<'s> {
     }
 
     /// Works until the connection fails or the session is closed.
-    async fn serve(&mut self) -> Result<(), String> {
+    async fn serve(&mut self) -> Result<(), LinkError> {
         // Watches belong to a connection, and the nodes may belong to an expired session.
         self.shared.update_state(|state| {
             state
@@ -337,31 +356,24 @@ impl<'s> SessionLink<'s> {
     }
 
     /// Waits for data, handles its events, and returns the response to `request` if it has arrived.
-    async fn receive(&mut self, request: Option<&Request>) -> Result<Option<Outcome>, String> {
-        self.connection
-            .flush_and_read()
-            .await
-            .map_err(|error| error.to_string())?;
+    async fn receive(&mut self, request: Option<&Request>) -> Result<Option<Outcome>, LinkError> {
+        self.connection.flush_and_read().await?;
 
         let mut outcome = None;
         self.connection.drain_packets(|packet| {
-            match (
-                ServerPacket::decode(packet).map_err(|error| error.to_string())?,
-                request,
-            ) {
+            match (ServerPacket::decode(packet)?, request) {
                 (ServerPacket::Event(event), _) => {
                     self.cached.remove(&event.path);
                     self.shared.schedule_reads_after_change(&event.path);
                 }
                 (ServerPacket::Reply(header), Some(request)) => {
                     outcome = Some(match header.code() {
-                        ErrorCode::OK => Ok(Response::decode(request.op(), packet)
-                            .map_err(|error| error.to_string())?),
+                        ErrorCode::OK => Ok(Response::decode(request.op(), packet)?),
                         code => Err(code),
                     });
                 }
                 (ServerPacket::Reply(_), None) => {
-                    return Err("a response without a request".to_owned());
+                    return Err(LinkError::UnexpectedResponse);
                 }
             }
             Ok(())
@@ -370,7 +382,7 @@ impl<'s> SessionLink<'s> {
         Ok(outcome)
     }
 
-    async fn call(&mut self, request: &Request) -> Result<Outcome, String> {
+    async fn call(&mut self, request: &Request) -> Result<Outcome, LinkError> {
         self.last_xid = self.last_xid % i32::MAX + 1;
         let xid = if *request == Request::Ping {
             Request::PING_XID
@@ -391,11 +403,14 @@ impl<'s> SessionLink<'s> {
         };
         timeout(limit, response)
             .await
-            .unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
+            .unwrap_or(Err(LinkError::ResponseTimeout(limit)))
     }
 
     /// Makes an ephemeral node agree with the state. The outer error is that of the connection.
-    async fn sync_ephemeral_node(&mut self, path: &str) -> Result<Result<(), ErrorCode>, String> {
+    async fn sync_ephemeral_node(
+        &mut self,
+        path: &str,
+    ) -> Result<Result<(), ErrorCode>, LinkError> {
         // `None` means that the node must not exist.
         let desired_data = self
             .shared
@@ -453,7 +468,7 @@ impl<'s> SessionLink<'s> {
         &mut self,
         path: &str,
         view: WatchKind,
-    ) -> Result<Result<(), ErrorCode>, String> {
+    ) -> Result<Result<(), ErrorCode>, LinkError> {
         let watching = |path: &str| PathRequest {
             path: path.to_owned(),
             watch: true,
@@ -491,8 +506,9 @@ impl<'s> SessionLink<'s> {
         Ok(Ok(()))
     }
 
-    /// Returns the data of the children `names` of `path`. Reads and watches those that are not cached.
-    async fn read_children(&mut self, path: &str, names: Vec<String>) -> Result<Nodes, String> {
+    /// Returns the data of the children `names` of `path`. Reads and watches those that are not
+    /// cached.
+    async fn read_children(&mut self, path: &str, names: Vec<String>) -> Result<Nodes, LinkError> {
         let mut nodes = Nodes::new();
         for name in names {
             let child = format!("{path}/{name}");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::Poll;
 
+use diwan_wire_zookeeper::ErrorCode;
 use tokio::sync::watch;
 
 use crate::binding::ServiceKey;
@@ -12,6 +13,18 @@ pub(super) type Parameters = BTreeMap<String, String>;
 pub(super) type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// Keeps an entry registered until it is dropped.
 pub(super) type RegistrationGuard = Box<dyn Send>;
+
+/// Error from a request to Nacos or ZooKeeper.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    #[error("ZooKeeper is unavailable")]
+    ZooKeeperUnavailable,
+    #[error("{0}")]
+    ZooKeeper(ErrorCode),
+    #[cfg(feature = "nacos")]
+    #[error(transparent)]
+    Nacos(#[from] diwan_app_nacos::NacosError),
+}
 
 /// Waits until one of the tasks has finished.
 pub(super) async fn any_of(mut tasks: Vec<Task<'_, ()>>) {
@@ -93,13 +106,13 @@ pub(super) trait Store: Send + Sync {
         &'a self,
         interface: &'a str,
         application: &'a str,
-    ) -> Task<'a, Result<(), String>>;
+    ) -> Task<'a, Result<(), StoreError>>;
     /// Reads the JSON metadata of an application that stores it in the registry.
     fn metadata<'a>(
         &'a self,
         application: &'a str,
         revision: &'a str,
-    ) -> Task<'a, Result<String, String>>;
+    ) -> Task<'a, Result<String, StoreError>>;
     /// Waits until the registry has confirmed all changes of entries. Returns false if it has not.
     fn flush(&self) -> Task<'_, bool>;
 }

@@ -9,7 +9,8 @@ use serde_json::{Value as Json, json};
 
 use super::session::{Nodes, Session, WatchKind, create_request};
 use super::store::{
-    Feed, Record, RegistrationGuard, Store, Task, converted_feed, mapping_with_application,
+    Feed, Record, RegistrationGuard, Store, StoreError, Task, converted_feed,
+    mapping_with_application,
 };
 use crate::binding::ServiceKey;
 use crate::registry::ZooKeeper;
@@ -59,7 +60,7 @@ impl ZooKeeperStore {
     }
 
     /// Returns the data and the version of a node, or `None` if it does not exist.
-    async fn read_node(&self, path: String) -> Result<Option<(String, i32)>, String> {
+    async fn read_node(&self, path: String) -> Result<Option<(String, i32)>, StoreError> {
         match self
             .session
             .request(Request::GetData(PathRequest { path, watch: false }))
@@ -70,7 +71,7 @@ impl ZooKeeperStore {
                 stat.version,
             ))),
             Ok(_) | Err(ErrorCode::NO_NODE) => Ok(None),
-            Err(code) => Err(code.to_string()),
+            Err(code) => Err(StoreError::ZooKeeper(code)),
         }
     }
 }
@@ -193,7 +194,7 @@ impl Store for ZooKeeperStore {
         &'a self,
         interface: &'a str,
         application: &'a str,
-    ) -> Task<'a, Result<(), String>> {
+    ) -> Task<'a, Result<(), StoreError>> {
         Box::pin(async move {
             let path = self.mapping_path(interface);
             let request = match self.read_node(path.clone()).await? {
@@ -221,7 +222,7 @@ impl Store for ZooKeeperStore {
                 .request(request)
                 .await?
                 .map(drop)
-                .map_err(|code| code.to_string())
+                .map_err(StoreError::ZooKeeper)
         })
     }
 
@@ -229,7 +230,7 @@ impl Store for ZooKeeperStore {
         &'a self,
         application: &'a str,
         revision: &'a str,
-    ) -> Task<'a, Result<String, String>> {
+    ) -> Task<'a, Result<String, StoreError>> {
         Box::pin(async move {
             let node = self
                 .read_node(format!(

@@ -65,15 +65,12 @@ impl Connection {
     }
 
     /// Passes each complete received packet to `handle` and removes it from the buffer.
-    pub(crate) fn drain_packets(
+    pub(crate) fn drain_packets<E: From<DecodeError>>(
         &mut self,
-        mut handle: impl FnMut(&[u8]) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut handle: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut offset = 0;
-        let error_text = |error: DecodeError| error.to_string();
-        while let Some((packet, size)) =
-            next_packet(&self.received[offset..], PACKET_BYTES_MAX).map_err(error_text)?
-        {
+        while let Some((packet, size)) = next_packet(&self.received[offset..], PACKET_BYTES_MAX)? {
             handle(packet)?;
             offset += size;
         }

@@ -2,6 +2,7 @@
 //! network worker.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use super::super::dial::{ConnectStep, ServerRotation};
 use super::super::driver::{ABANDONED_CHECK_INTERVAL, Input};
 use super::super::event::{RegistryEvent, RegistryStats};
 use super::super::provider_lists::ListPublisher;
-use super::super::servers::resolve_servers;
+use super::super::servers::{ServerListError, resolve_servers};
 use super::super::state::RegistId;
 use super::ZooKeeper;
 use super::connection::Connection;
@@ -112,7 +113,7 @@ impl Driver {
                         next = inputs.try_recv().ok();
                     }
                 }
-                moved = self.link.flush_and_read() => self.on_io(moved.map_err(|error| error.to_string())),
+                io_result = self.link.flush_and_read() => self.on_io(io_result),
                 () = sleep(wait) => {}
             }
         }
@@ -224,7 +225,7 @@ impl Driver {
                 tokio::task::spawn_local(async move {
                     let names = servers.iter().map(String::as_str).collect();
                     let result = resolve_servers(names).await;
-                    let _ = inputs.send(Input::Servers(result.map_err(|error| error.to_string())));
+                    let _ = inputs.send(Input::Servers(result));
                 });
                 self.link = LinkState::Asking;
             }
@@ -244,8 +245,9 @@ impl Driver {
         }
     }
 
-    fn on_servers(&mut self, servers: Result<Vec<SocketAddr>, String>) {
-        let servers = servers.unwrap_or_else(|reason| {
+    fn on_servers(&mut self, servers: Result<Vec<SocketAddr>, ServerListError>) {
+        let servers = servers.unwrap_or_else(|error| {
+            let reason = error.to_string();
             self.display
                 .emit_event(&RegistryEvent::NoServers { reason });
             Vec::new()
@@ -267,21 +269,18 @@ impl Driver {
     }
 
     /// Handles received data or the loss of the connection.
-    fn on_io(&mut self, io_result: Result<(), String>) {
+    fn on_io(&mut self, io_result: io::Result<()>) {
         let now = self.now();
         let LinkState::Connected(connection) = &mut self.link else {
             return;
         };
 
+        if let Err(error) = io_result {
+            return self.on_connection_lost(error.to_string());
+        }
+
         let was_open = self.state.is_open();
-        let state = &mut self.state;
-        let read = io_result.and_then(|()| {
-            connection.drain_packets(|packet| {
-                state
-                    .on_packet(packet, now)
-                    .map_err(|error| error.to_string())
-            })
-        });
+        let read = connection.drain_packets(|packet| self.state.on_packet(packet, now));
 
         if !was_open && self.state.is_open() {
             let addr = connection.addr;
@@ -289,8 +288,8 @@ impl Driver {
             self.display.emit_event(&RegistryEvent::Connected { addr });
         }
 
-        if let Err(reason) = read {
-            self.on_connection_lost(reason);
+        if let Err(error) = read {
+            self.on_connection_lost(error.to_string());
         }
     }
 

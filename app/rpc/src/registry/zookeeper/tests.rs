@@ -678,15 +678,16 @@ async fn serve_connection(
             return;
         }
 
-        let handled = connection.drain_packets(|packet| {
-            if std::mem::replace(&mut greeted, true) {
-                let (xid, request) = Request::decode(packet).unwrap();
-                server.handle_request(xid, &request);
-            } else {
-                assert!(server.handle_handshake(&ConnectRequest::decode(packet).unwrap()));
-            }
-            Ok(())
-        });
+        let handled: Result<(), diwan_wire_zookeeper::DecodeError> =
+            connection.drain_packets(|packet| {
+                if std::mem::replace(&mut greeted, true) {
+                    let (xid, request) = Request::decode(packet).unwrap();
+                    server.handle_request(xid, &request);
+                } else {
+                    assert!(server.handle_handshake(&ConnectRequest::decode(packet).unwrap()));
+                }
+                Ok(())
+            });
         handled.unwrap();
 
         for packet in server.sent.drain(..) {
