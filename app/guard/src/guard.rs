@@ -135,9 +135,9 @@ impl Guard {
         let mut system = self.0.system.lock();
         if self.0.is_live.load(Relaxed)
             && system.has_host_limits()
-            && system.watcher == HostUsageSource::Nobody
+            && system.watcher == HostUsageSource::None
         {
-            system.watcher = HostUsageSource::Own;
+            system.watcher = HostUsageSource::Monitor;
             crate::machine::spawn_host_monitor(self);
         }
     }
@@ -175,7 +175,7 @@ impl Guard {
     /// Sets the host's load average and CPU usage (0 to 1) for system rules. On Linux the guard
     /// measures both itself, until this method is first called.
     pub fn set_machine(&self, load: f64, cpu: f64) {
-        self.0.system.lock().watcher = HostUsageSource::Program;
+        self.0.system.lock().watcher = HostUsageSource::Application;
         self.update_host_usage(Some(load), Some(cpu));
     }
 
@@ -189,7 +189,7 @@ impl Guard {
     /// Stores a sample from the monitoring thread. Returns false, and ignores the sample, if the
     /// application supplies the values itself.
     pub(crate) fn store_host_sample(&self, load: Option<f64>, cpu: Option<f64>) -> bool {
-        let is_wanted = self.0.system.lock().watcher == HostUsageSource::Own;
+        let is_wanted = self.0.system.lock().watcher == HostUsageSource::Monitor;
         if is_wanted {
             self.update_host_usage(load, cpu);
         }
@@ -451,7 +451,7 @@ impl Resource {
     ) -> Decision {
         // Release this resource's lock before locking the related one. Otherwise two resources that
         // refer to each other could deadlock.
-        while let CheckResult::Ask(rule_index) = check {
+        while let CheckResult::NeedsRelatedStats(rule_index) = check {
             let related_name = self
                 .cell
                 .state
@@ -477,7 +477,7 @@ impl Resource {
         match check {
             CheckResult::Wait(ns) => Decision::Wait(Duration::from_nanos(ns)),
             CheckResult::Refuse(rejection) => Decision::Refused(rejection),
-            CheckResult::Pass | CheckResult::Ask(_) => Decision::Pass,
+            CheckResult::Pass | CheckResult::NeedsRelatedStats(_) => Decision::Pass,
         }
     }
 

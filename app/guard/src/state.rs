@@ -109,7 +109,7 @@ pub(crate) enum CheckResult {
     Refuse(Rejection),
     /// The flow rule at this index needs the statistics of a related resource. Pass them to
     /// [`ResourceState::check`].
-    Ask(u32),
+    NeedsRelatedStats(u32),
 }
 
 #[derive(Clone, Debug)]
@@ -399,9 +399,9 @@ impl ResourceState {
 
     /// Checks the flow rules in order, starting at `progress.rule`. After a result that asks the
     /// caller to wait or to fetch statistics, the next call resumes from `progress`.
-    // /
-    /// `related` is the response to an earlier [`CheckResult::Ask`]: the statistics of the related
-    /// resource, or `Some(None)` if it has none.
+    ///
+    /// `related` is the response to an earlier [`CheckResult::NeedsRelatedStats`]: the statistics
+    /// of the related resource, or `Some(None)` if it has none.
     fn check_flows(
         &mut self,
         now_ns: u64,
@@ -418,21 +418,21 @@ impl ResourceState {
             // applies.
             let token_result = match &limit.tokens {
                 Some(tokens) if !limit.rule.is_shadow => tokens.take(call.count, now_ns),
-                _ => TokenResult::Nobody,
+                _ => TokenResult::NoServer,
             };
             match token_result {
                 TokenResult::Pass => {
                     progress.rule += 1;
                     continue;
                 }
-                TokenResult::Refused(wait) => {
+                TokenResult::Blocked(wait) => {
                     return self.reject_by_rule(now_ms, call, Kind::Flow, index, wait);
                 }
-                TokenResult::Again(wait) => {
+                TokenResult::Pending(wait) => {
                     progress.stage = CheckStage::Flow;
                     return CheckResult::Wait(wait);
                 }
-                TokenResult::Nobody => {}
+                TokenResult::NoServer => {}
             }
 
             // Select the statistics that the rule compares with its limit. Without any, the call
@@ -450,7 +450,9 @@ impl ResourceState {
                     node_for(&mut self.entrances, entrance, now_ms)
                 }
                 CountedCalls::Entrance(_) => None,
-                CountedCalls::Related(_) if related.is_none() => return CheckResult::Ask(index),
+                CountedCalls::Related(_) if related.is_none() => {
+                    return CheckResult::NeedsRelatedStats(index);
+                }
                 // This is a copy, so priority calls must not borrow from it.
                 CountedCalls::Related(_) => related.as_mut().and_then(Option::as_mut),
             };
@@ -702,7 +704,7 @@ impl ResourceState {
         let mut copy = self.clone();
         let mut progress = CheckProgress::default();
         let mut check = copy.check(now_ns, call, &mut progress, None);
-        while let CheckResult::Ask(index) = check {
+        while let CheckResult::NeedsRelatedStats(index) = check {
             let node = copy.related_resource(index).and_then(&related);
             check = copy.check(now_ns, call, &mut progress, Some(node));
         }

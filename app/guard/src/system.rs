@@ -37,11 +37,11 @@ pub(crate) struct SystemState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum HostUsageSource {
     #[default]
-    Nobody,
+    None,
     /// The guard's monitoring thread.
-    Own,
+    Monitor,
     /// The application, through `Guard::set_machine`.
-    Program,
+    Application,
 }
 
 impl Default for SystemState {

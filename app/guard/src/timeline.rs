@@ -107,7 +107,7 @@ enum Event {
     /// Runs the script step with this index.
     Step(usize),
     /// Asks for a decision again for the call with this index, after it has waited.
-    Ask(usize),
+    Retry(usize),
     /// Ends the call with this index.
     End(usize),
 }
@@ -147,7 +147,7 @@ impl SimulatedCall {
             Decision::Wait(wait) => {
                 events.schedule(
                     now.saturating_add(wait.as_nanos() as u64),
-                    Event::Ask(index),
+                    Event::Retry(index),
                 );
                 None
             }
@@ -253,7 +253,7 @@ impl Timeline {
                     decisions.push(String::new());
                     calls.len() - 1
                 }
-                Event::Ask(index) => index,
+                Event::Retry(index) => index,
                 Event::End(index) => {
                     let simulated = &calls[index];
                     let step = &self.script[simulated.step];

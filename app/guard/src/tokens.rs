@@ -36,11 +36,11 @@ const COUNT_MAX: u32 = 100_000;
 pub(crate) enum TokenResult {
     Pass,
     /// The server has not responded yet. Check again after this many nanoseconds.
-    Again(u64),
+    Pending(u64),
     /// Calls are blocked for this many nanoseconds.
-    Refused(u64),
+    Blocked(u64),
     /// No token server is available for this rule, so the local rule applies.
-    Nobody,
+    NoServer,
 }
 
 /// The tokens of one cluster flow rule.
@@ -60,7 +60,7 @@ struct TokenState {
     unknown_until_ns: u64,
     /// Number of tokens that waiting calls need. `since_ns` is the time at which the first of them
     /// started to wait.
-    wanted: u32,
+    demand: u32,
     since_ns: Option<u64>,
 }
 
@@ -70,7 +70,7 @@ struct TokenClient {
     rules: Mutex<HashMap<i64, Arc<Tokens>>>,
     /// Address of the token server, and the application's namespace on it.
     server: Mutex<Option<(String, String)>>,
-    wanted: Mutex<bool>,
+    has_demand: Mutex<bool>,
     wake: Condvar,
 }
 
@@ -93,7 +93,7 @@ impl Tokens {
     pub(crate) fn take(&self, count: u32, now_ns: u64) -> TokenResult {
         let mut state = self.state.lock();
         if !state.is_served || now_ns < state.unknown_until_ns {
-            return TokenResult::Nobody;
+            return TokenResult::NoServer;
         }
 
         if state.available >= count && now_ns < state.until_ns {
@@ -102,21 +102,21 @@ impl Tokens {
         }
 
         if now_ns < state.refused_until_ns {
-            return TokenResult::Refused(state.refused_until_ns - now_ns);
+            return TokenResult::Blocked(state.refused_until_ns - now_ns);
         }
 
         let since_ns = *state.since_ns.get_or_insert(now_ns);
         if now_ns.saturating_sub(since_ns) > TIMEOUT_NS {
-            return TokenResult::Nobody;
+            return TokenResult::NoServer;
         }
 
-        state.wanted = state.wanted.saturating_add(count).min(COUNT_MAX);
+        state.demand = state.demand.saturating_add(count).min(COUNT_MAX);
         drop(state);
 
         let client = global_client();
-        *client.wanted.lock() = true;
+        *client.has_demand.lock() = true;
         client.wake.notify_one();
-        TokenResult::Again(POLL_INTERVAL_NS)
+        TokenResult::Pending(POLL_INTERVAL_NS)
     }
 
     /// Applies the server's response to a request sent at `sent_ns`. Returns true if the request
@@ -143,8 +143,8 @@ impl Tokens {
 ///
 /// Fails if the background thread cannot be spawned.
 pub(crate) fn use_token_server(server: &str, namespace: &str) -> io::Result<()> {
-    let wanted = Some((server.to_owned(), namespace.to_owned()));
-    let previous = std::mem::replace(&mut *global_client().server.lock(), wanted);
+    let target = Some((server.to_owned(), namespace.to_owned()));
+    let previous = std::mem::replace(&mut *global_client().server.lock(), target);
 
     if previous.is_none() {
         let thread = thread::Builder::new().name("guard-tokens".into());
@@ -186,12 +186,13 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
         set_served(true);
 
         // Wait until a rule needs tokens.
-        let mut wanted = client.wanted.lock();
-        let wait_result = client
-            .wake
-            .wait_while_for(&mut wanted, |wanted| !*wanted, RETRY_DELAY);
-        *wanted = false;
-        drop(wanted);
+        let mut has_demand = client.has_demand.lock();
+        let wait_result =
+            client
+                .wake
+                .wait_while_for(&mut has_demand, |has_demand| !*has_demand, RETRY_DELAY);
+        *has_demand = false;
+        drop(has_demand);
 
         if wait_result.timed_out() {
             // Ping when idle. The server closes idle connections, and a dead server should be
@@ -215,7 +216,7 @@ fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
             .map(|(id, tokens)| (*id, tokens.clone()))
             .collect();
         for (flow_id, tokens) in rules {
-            let mut count = std::mem::take(&mut tokens.state.lock().wanted);
+            let mut count = std::mem::take(&mut tokens.state.lock().demand);
             while count > 0 {
                 let sent_ns = now_ns();
                 let reply = connection.request(|out, id| write_flow(out, id, flow_id, count))?;

@@ -45,7 +45,8 @@ proptest! {
         let rule = format!(r#"{{"resource": "r", "count": {pace}, "controlBehavior": 2, "maxQueueingTimeMs": {queue}}}"#);
         let guard = guard_with_rules(&format!(r#"{{"flow": [{rule}]}}"#));
         let resource = guard.resource("r");
-        let (mut now, mut last) = (1_700_000_000_000, 0);
+        let mut now = 1_700_000_000_000;
+        let mut last = 0;
         for (gap, ..) in calls {
             now += gap;
             let begins = match resource.ask(&Call::default(), &mut Entry::default(), now * NS_PER_MS) {
@@ -68,7 +69,8 @@ proptest! {
         let rule = format!(r#"{{"resource": "r", "grade": 2, "count": {errors}, "timeWindow": 1, "minRequestAmount": 1}}"#);
         let guard = guard_with_rules(&format!(r#"{{"degrade": [{rule}]}}"#));
         let resource = guard.resource("r");
-        let (mut now, mut running) = (1_700_000_000_000_u64, Vec::new());
+        let mut now = 1_700_000_000_000_u64;
+        let mut running = Vec::new();
         for (gap, lasts, fails) in calls {
             now += gap;
             running.sort_unstable_by_key(|(ends, ..): &(u64, bool, Entry)| *ends);

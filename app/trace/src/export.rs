@@ -34,7 +34,7 @@ static NOT_LOGGED: Named<Counter> = Named::new(
 /// Kind of request sent to the node.
 #[derive(Clone, Copy)]
 enum RequestKind {
-    Question,
+    KeptTraces,
     Spans,
 }
 
@@ -63,7 +63,7 @@ impl Exporter {
         let send = move || {
             for (message, body) in messages {
                 let (path, kind) = match message {
-                    RequestKind::Question => ("/diwan/v1/kept", "application/json"),
+                    RequestKind::KeptTraces => ("/diwan/v1/kept", "application/json"),
                     RequestKind::Spans => ("/v1/traces", "application/x-protobuf"),
                 };
                 if response_sender
@@ -116,7 +116,7 @@ impl Exporter {
                 // Report the traces that this process keeps, and fetch those that other processes
                 // keep.
                 let kept_request = self.keeper.question();
-                self.send(RequestKind::Question, kept_request);
+                self.send(RequestKind::KeptTraces, kept_request);
             }
         }
     }
@@ -168,15 +168,15 @@ impl Exporter {
         now: u64,
     ) {
         let result = match (message, response) {
-            (RequestKind::Question, Ok(response)) => {
+            (RequestKind::KeptTraces, Ok(response)) => {
                 self.keeper.answered(&response, now).map_err(Into::into)
             }
             // A third-party OTLP collector lacks this endpoint but still accepts spans.
-            (RequestKind::Question, Err(error)) if error.kind() == io::ErrorKind::NotFound => {
+            (RequestKind::KeptTraces, Err(error)) if error.kind() == io::ErrorKind::NotFound => {
                 self.keeper.is_alone(now);
                 Ok(())
             }
-            (RequestKind::Question, Err(error)) => Err(error),
+            (RequestKind::KeptTraces, Err(error)) => Err(error),
             (RequestKind::Spans, Ok(_)) => {
                 self.keeper.sent().iter().for_each(attach_exemplar);
                 Ok(())

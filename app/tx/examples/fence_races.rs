@@ -119,7 +119,7 @@ fn expect_equal<T: PartialEq + std::fmt::Debug>(
 
 /// Checks TCC operations that arrive too early or twice. Only a valid try or its rollback changes
 /// the amounts.
-async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
+async fn early_and_duplicate_operations(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     let early = branch_key(1);
     for expected in [Entered::Nothing; 2] {
         expect_equal(
@@ -188,7 +188,7 @@ async fn early_and_twice(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn commits_at_once(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
+async fn concurrent_commits(database: &MySqlPool) -> Result<(), Box<dyn Error>> {
     for branch in 0..RACES / 4 {
         let key = branch_key(branch);
         expect_equal(
@@ -417,8 +417,8 @@ async fn run_scenarios(url: &str) -> Result<bool, Box<dyn Error>> {
         }
 
         scenario!(
-            early_and_twice,
-            commits_at_once,
+            early_and_duplicate_operations,
+            concurrent_commits,
             try_against_rollback,
             commit_against_rollback,
             sagas,

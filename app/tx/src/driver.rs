@@ -32,13 +32,13 @@ enum Input {
     Request {
         message: Message,
         repeatable: bool,
-        tell: ResultSender,
+        result_sender: ResultSender,
     },
     Resource(String),
     Connected(Connection),
     Received(Connection, FrameContent),
     Ended(Connection, String),
-    CarriedOut(OrderId, BranchEndResponse),
+    OrderFinished(OrderId, BranchEndResponse),
     /// The handle was dropped.
     Abandoned,
 }
@@ -79,7 +79,7 @@ impl DriverHandle {
         let input = Input::Request {
             message,
             repeatable,
-            tell: result_sender,
+            result_sender,
         };
 
         self.inputs.send(input).ok()?;
@@ -92,7 +92,7 @@ impl DriverHandle {
         let _ = self.inputs.send(Input::Request {
             message,
             repeatable: true,
-            tell: result_sender,
+            result_sender,
         });
     }
 
@@ -176,7 +176,7 @@ impl Driver {
             Input::Request {
                 message,
                 repeatable,
-                tell: result_sender,
+                result_sender,
             } => {
                 let ticket = self.state.request(message, repeatable, now);
                 self.waiting.insert(ticket, result_sender);
@@ -190,7 +190,7 @@ impl Driver {
                 self.drop_link(connection);
                 self.state.on_connection_ended(connection, &reason, now);
             }
-            Input::CarriedOut(order, ended) => {
+            Input::OrderFinished(order, ended) => {
                 self.tally.add_branch(ended.status);
                 self.state.on_order_finished(order, &ended, now);
             }
@@ -215,7 +215,7 @@ impl Driver {
                 }
             }
             Output::Close(connection) => self.drop_link(connection),
-            Output::Answer(ticket, result) => {
+            Output::Respond(ticket, result) => {
                 if let Some(result_sender) = self.waiting.remove(&ticket) {
                     // The caller may have stopped waiting.
                     let _ = result_sender.send(result);
@@ -225,10 +225,10 @@ impl Driver {
                 let work = (self.branches)(commit, end);
                 let inputs = self.inputs.clone();
                 tokio::task::spawn_local(async move {
-                    let _ = inputs.send(Input::CarriedOut(order, work.await));
+                    let _ = inputs.send(Input::OrderFinished(order, work.await));
                 });
             }
-            Output::Happened(event) => self.log_and_count(&event),
+            Output::Event(event) => self.log_and_count(&event),
         }
     }
 

@@ -339,7 +339,8 @@ mod tests {
         fn every_edit_invalidates_a_token(at in any::<prop::sample::Index>(), text in ".{0,3}") {
             let users = users_with_secret("ours");
             let token = issue_token(&users, "ann", "hash", 0);
-            let (mut edited, at) = (token.clone(), at.index(token.len()));
+            let mut edited = token.clone();
+            let at = at.index(token.len());
             edited.replace_range(at..=at, &text);
             prop_assert_eq!(verify_token(&users, &edited, 0).is_ok(), edited == token);
         }

@@ -29,7 +29,7 @@ fn arbitrary_step() -> impl Strategy<Value = Step> {
 proptest! {
     /// The wheel agrees with a sorted map of the pending timers, keyed by due time and number.
     #[test]
-    fn everything_comes_when_it_is_due_and_once(start in any::<u32>(), steps in prop::collection::vec(arbitrary_step(), 1..200)) {
+    fn each_timer_fires_once_when_it_is_due(start in any::<u32>(), steps in prop::collection::vec(arbitrary_step(), 1..200)) {
         let mut now = u64::from(start);
         let mut wheel = Wheel::new(now);
         let mut model = BTreeMap::new();

@@ -185,22 +185,22 @@ pub(crate) fn register_participant(
 /// The failure of one attempt at a transfer.
 enum WorkError {
     /// An account service rejected the transfer.
-    Refused(AccountException),
+    Rejected(AccountException),
     /// Any other failure, which may be temporary.
-    Trouble(String),
+    Other(String),
 }
 
 impl From<TransactionError> for WorkError {
     fn from(error: TransactionError) -> Self {
-        Self::Trouble(error.to_string())
+        Self::Other(error.to_string())
     }
 }
 
 impl From<RpcError<AccountException>> for WorkError {
     fn from(error: RpcError<AccountException>) -> Self {
         match error {
-            RpcError::Exception(exception) => Self::Refused(exception),
-            other => Self::Trouble(other.to_string()),
+            RpcError::Exception(exception) => Self::Rejected(exception),
+            other => Self::Other(other.to_string()),
         }
     }
 }
@@ -258,7 +258,7 @@ impl TccExecutor {
             .find(|(candidate, _)| *candidate == shard);
         let client = found.map(|(_, client)| client);
         client.ok_or_else(|| {
-            WorkError::Trouble(format!(
+            WorkError::Other(format!(
                 "no account service is configured for accounts {shard}"
             ))
         })
@@ -306,7 +306,7 @@ impl TccExecutor {
         loop {
             let reason = match self.attempt_transfer(transfer, from, to).await {
                 Ok(()) => return TransferOutcome::Done,
-                Err(WorkError::Refused(exception)) => match &*exception.code {
+                Err(WorkError::Rejected(exception)) => match &*exception.code {
                     // An earlier attempt booked the debit. That attempt was committed, so the
                     // credit is or will be booked as well.
                     "BOOKED" => return TransferOutcome::Done,
@@ -315,7 +315,7 @@ impl TccExecutor {
                     }
                     _ => exception.message,
                 },
-                Err(WorkError::Trouble(reason)) => reason,
+                Err(WorkError::Other(reason)) => reason,
             };
 
             if Instant::now() > deadline {

@@ -93,10 +93,11 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 enum Job {
     Add(Entry),
-    /// Notifies `tell` once all earlier records are readable, and also synced if `sync` is set.
+    /// Notifies `done_sender` once all earlier records are readable, and also synced if `sync` is
+    /// set.
     Settle {
         sync: bool,
-        tell: Sender<()>,
+        done_sender: Sender<()>,
     },
 }
 
@@ -192,10 +193,7 @@ impl Archive {
 
     fn wait_until_written(&self, sync: bool) {
         let (done_sender, done_receiver) = mpsc::channel();
-        self.send(Job::Settle {
-            sync,
-            tell: done_sender,
-        });
+        self.send(Job::Settle { sync, done_sender });
         self.writer.unpark();
         // The writer exits only after processing all queued jobs.
         let _ = done_receiver.recv();
@@ -371,10 +369,7 @@ impl ArchiveWriter {
             for job in std::iter::once(first).chain(job_receiver.try_iter().take(BATCH_MAX - 1)) {
                 match job {
                     Job::Add(entry) => batch.push(entry),
-                    Job::Settle {
-                        sync,
-                        tell: done_sender,
-                    } => {
+                    Job::Settle { sync, done_sender } => {
                         needs_sync |= sync;
                         self.settle_waiters.push(done_sender);
                     }

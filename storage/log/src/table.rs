@@ -184,10 +184,11 @@ mod tests {
             steps in prop::collection::vec((0..2_000u16, any::<u32>(), 0..8u8), 0..3_000),
             seed: u64,
         ) {
-            let (mut table, mut model) = (Table::new(seed), BTreeMap::new());
+            let mut table = Table::new(seed);
+            let mut model = BTreeMap::new();
             let mut frozen = Vec::new();
-            for (key, value, what) in steps {
-                match what {
+            for (key, value, action) in steps {
+                match action {
                     0 if frozen.len() < 4 => frozen.push((table.clone(), model.clone())),
                     1 | 2 => prop_assert_eq!(table.remove(&key), model.remove(&key)),
                     _ => prop_assert_eq!(table.insert(key, value), model.insert(key, value)),

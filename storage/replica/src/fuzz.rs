@@ -195,12 +195,13 @@ mod tests {
                 quiesce: heartbeat && payloads.is_empty() && committed % 2 == 0,
                 entries: ids.zip(payloads).map(|(id, payload)| Entry { id, payload }).collect(),
             };
-            let (from, to) = (PeerId::new("a", 1), PeerId::new("b", 2));
-            let said = Request { group: "g".into(), from, sender: None, to, body: Body::AppendRequest(append) };
-            let mut message = encode_request(&said.group, &said.from, &said.to, said.body.clone()).unwrap();
-            prop_assert_eq!(decode_request(message.clone()), Ok(said.clone()));
+            let from = PeerId::new("a", 1);
+            let to = PeerId::new("b", 2);
+            let request = Request { group: "g".into(), from, sender: None, to, body: Body::AppendRequest(append) };
+            let mut message = encode_request(&request.group, &request.from, &request.to, request.body.clone()).unwrap();
+            prop_assert_eq!(decode_request(message.clone()), Ok(request.clone()));
             add_checksums(&mut message);
-            prop_assert_eq!(decode_request(message), Ok(said));
+            prop_assert_eq!(decode_request(message), Ok(request));
         }
 
         /// A flipped bit is detected in any entry and any payload type.
@@ -221,7 +222,8 @@ mod tests {
                 quiesce: false,
                 entries: ids.zip(payloads).map(|(id, payload)| Entry { id, payload }).collect(),
             };
-            let (from, to) = (PeerId::new("a", 1), PeerId::new("b", 2));
+            let from = PeerId::new("a", 1);
+            let to = PeerId::new("b", 2);
             let mut message = encode_request("g", &from, &to, Body::AppendRequest(append)).unwrap();
             add_checksums(&mut message);
             let Message::AppendEntriesRequest(append) = &mut message else { unreachable!() };

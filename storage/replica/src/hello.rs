@@ -597,9 +597,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn message_round_trips_and_wrong_lengths_are_rejected(said in any_message(), cut in any::<prop::sample::Index>(), more in 1usize..1000) {
-            let bytes = said.encode();
-            prop_assert_eq!(Message::decode(&bytes), Ok(said));
+        fn message_round_trips_and_wrong_lengths_are_rejected(message in any_message(), cut in any::<prop::sample::Index>(), more in 1usize..1000) {
+            let bytes = message.encode();
+            prop_assert_eq!(Message::decode(&bytes), Ok(message));
             prop_assert!(Message::decode(&bytes[..cut.index(bytes.len())]).is_err());
             let longer = [bytes, vec![0; more]].concat();
             prop_assert!(Message::decode(&longer).is_err());
@@ -618,14 +618,14 @@ mod tests {
             bit in 0usize..256,
         ) {
             let token = cluster_token(&secret);
-            let said = Transcript { dialer: one, listener: other, to };
-            let mut proof = said.sign(&token, DIALER_LABEL);
-            prop_assert!(said.verify_proof(&token, DIALER_LABEL, &proof));
-            prop_assert!(!said.verify_proof(&token, LISTENER_LABEL, &proof));
-            let swapped = Transcript { dialer: other, listener: one, ..said.clone() };
+            let transcript = Transcript { dialer: one, listener: other, to };
+            let mut proof = transcript.sign(&token, DIALER_LABEL);
+            prop_assert!(transcript.verify_proof(&token, DIALER_LABEL, &proof));
+            prop_assert!(!transcript.verify_proof(&token, LISTENER_LABEL, &proof));
+            let swapped = Transcript { dialer: other, listener: one, ..transcript.clone() };
             prop_assert_eq!(swapped.verify_proof(&token, DIALER_LABEL, &proof), one == other);
             proof[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(!said.verify_proof(&token, DIALER_LABEL, &proof));
+            prop_assert!(!transcript.verify_proof(&token, DIALER_LABEL, &proof));
         }
     }
 }

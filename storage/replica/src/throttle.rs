@@ -99,7 +99,8 @@ mod tests {
             rate in 1_u64..1 << 40, wanted in 1_u64..1 << 20, begin in 0_u64..1 << 40,
         ) {
             let mut throttle = Throttle::new(Some(rate), Time(begin));
-            let (mut now, mut sum) = (Time(begin), 0_u64);
+            let mut now = Time(begin);
+            let mut sum = 0_u64;
             for _ in 0..1_000 {
                 match throttle.try_acquire(wanted, now) {
                     Ok(granted) => {

@@ -591,7 +591,7 @@ fn decode_entries(
 
         let payload = decode_payload(&meta, entry_bytes).map_err(|error| match error {
             PayloadError::Wire(error) => error,
-            PayloadError::What(reason) => invalid_entry(reason),
+            PayloadError::Invalid(reason) => invalid_entry(reason),
         })?;
         entries.push(Entry {
             id: LogId {
@@ -614,7 +614,7 @@ fn decode_entries(
 
 enum PayloadError {
     Wire(WireError),
-    What(&'static str),
+    Invalid(&'static str),
 }
 
 fn decode_payload(meta: &EntryMeta, data: Bytes) -> Result<Payload, PayloadError> {
@@ -629,11 +629,11 @@ fn decode_payload(meta: &EntryMeta, data: Bytes) -> Result<Payload, PayloadError
             let configuration = configuration.map_err(PayloadError::Wire)?;
 
             if configuration.is_empty() {
-                return Err(PayloadError::What("the configuration has no voters"));
+                return Err(PayloadError::Invalid("the configuration has no voters"));
             }
             Ok(Payload::Configuration(Arc::new(configuration)))
         }
-        _ if !meta.peers.is_empty() => Err(PayloadError::What(
+        _ if !meta.peers.is_empty() => Err(PayloadError::Invalid(
             "only a configuration entry may list members",
         )),
         Ok(EntryType::NoOp) => Ok(match data[..].try_into() {
@@ -641,7 +641,7 @@ fn decode_payload(meta: &EntryMeta, data: Bytes) -> Result<Payload, PayloadError
             Err(_) => Payload::NoOp,
         }),
         Ok(EntryType::Data) => Ok(Payload::Data(data)),
-        Ok(EntryType::Unknown) | Err(_) => Err(PayloadError::What("unknown entry type")),
+        Ok(EntryType::Unknown) | Err(_) => Err(PayloadError::Invalid("unknown entry type")),
     }
 }
 
@@ -728,7 +728,7 @@ pub fn entry_from_disk(id: LogId, kind: u8, data: Bytes) -> Result<Entry, WireEr
 
     let payload = decode_payload(&meta, data).map_err(|error| match error {
         PayloadError::Wire(error) => error,
-        PayloadError::What(reason) => invalid_entry(reason),
+        PayloadError::Invalid(reason) => invalid_entry(reason),
     })?;
     Ok(Entry { id, payload })
 }

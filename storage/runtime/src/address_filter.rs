@@ -98,7 +98,7 @@ impl Node {
         };
 
         let ip = ip.to_canonical();
-        if ip.is_loopback() || self.admission.admits(Caller::Untokened(ip), None) {
+        if ip.is_loopback() || self.admission.admits(Caller::Unauthenticated(ip), None) {
             return Trust::Operator;
         }
 

@@ -70,7 +70,7 @@ pub(crate) enum Caller {
     /// The sender has proved the token, or this node has no token.
     Member,
     /// An unauthenticated sender at this address.
-    Untokened(IpAddr),
+    Unauthenticated(IpAddr),
 }
 
 /// Access rules of the node port, and counters of rejections.
@@ -125,7 +125,7 @@ impl Admission {
     /// Returns whether `caller` may send requests for the group at index `group_index`, or for any
     /// group if `group_index` is `None`.
     pub(crate) fn admits(&self, caller: Caller, group_index: Option<usize>) -> bool {
-        let Caller::Untokened(ip) = caller else {
+        let Caller::Unauthenticated(ip) = caller else {
             return true;
         };
         let is_listed =
@@ -244,8 +244,8 @@ mod tests {
     #[test]
     fn jraft_address_list_applies_only_to_its_own_group() {
         let admission = Admission::new(None, vec![vec![], vec!["10.0.0.5".parse().unwrap()]]);
-        let listed = Caller::Untokened("10.0.0.5".parse().unwrap());
-        let unlisted = Caller::Untokened("10.0.0.6".parse().unwrap());
+        let listed = Caller::Unauthenticated("10.0.0.5".parse().unwrap());
+        let unlisted = Caller::Unauthenticated("10.0.0.6".parse().unwrap());
 
         for (caller, group_index, admitted) in [
             (listed, Some(0), false),

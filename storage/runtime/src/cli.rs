@@ -100,7 +100,7 @@ impl From<ChangeError> for Rejection {
 
 /// Action to take for a CLI request.
 enum CliAction {
-    Answer(Message),
+    Respond(Message),
     /// Change the membership, then respond with the old and new members.
     Change(usize, Configuration, MakeResponse),
     Snapshot(usize),
@@ -122,7 +122,7 @@ impl Node {
         };
 
         match plan_cli_request(self, message) {
-            Ok(CliAction::Answer(message)) => finish(Ok(message)),
+            Ok(CliAction::Respond(message)) => finish(Ok(message)),
             Ok(CliAction::Change(group_index, target, make_response)) => {
                 let old = group_configuration(self, group_index);
                 let new = target.clone();
@@ -279,19 +279,19 @@ fn plan_cli_request(node: &Rc<Node>, message: Message) -> Result<CliAction, Reje
 
         Message::ResetPeerRequest(request) => {
             reset_peers(node, &request)?;
-            CliAction::Answer(success_response())
+            CliAction::Respond(success_response())
         }
 
         Message::TransferLeaderRequest(request) => {
             transfer_leadership(node, &request)?;
-            CliAction::Answer(success_response())
+            CliAction::Respond(success_response())
         }
 
         Message::SnapshotRequest(request) => {
             CliAction::Snapshot(require_group_index(node, &request.group_id)?)
         }
-        Message::GetLeaderRequest(request) => CliAction::Answer(leader_response(node, &request)?),
-        Message::GetPeersRequest(request) => CliAction::Answer(members_response(node, &request)?),
+        Message::GetLeaderRequest(request) => CliAction::Respond(leader_response(node, &request)?),
+        Message::GetPeersRequest(request) => CliAction::Respond(members_response(node, &request)?),
 
         other => {
             return Err(Rejection(

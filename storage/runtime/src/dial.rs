@@ -154,7 +154,8 @@ impl TokenHandshake {
         id: u32,
         response: Option<&Frame<'_>>,
     ) -> Result<Option<Vec<u8>>, PeerError> {
-        let handshake_error = |error: &dyn std::fmt::Display| PeerError::Answer(error.to_string());
+        let handshake_error =
+            |error: &dyn std::fmt::Display| PeerError::Response(error.to_string());
         let dialer = self.dialer.as_mut();
         let dialer = dialer
             .ok_or_else(|| handshake_error(&"the system's random number generator failed"))?;

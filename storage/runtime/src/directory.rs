@@ -118,7 +118,7 @@ enum LogStage {
     /// The log may not have been created yet.
     New,
     /// The log's files have been created.
-    Begun,
+    Created,
     /// Logs are being copied into the directory.
     Copying,
 }
@@ -206,7 +206,7 @@ impl DataDirectory {
         let directory = Self::lock_allowing_incomplete_copy(path, node)?;
         match directory.stage {
             LogStage::Copying => Err(DirectoryError::HalfCopied(path.to_owned())),
-            LogStage::New | LogStage::Begun => Ok(directory),
+            LogStage::New | LogStage::Created => Ok(directory),
         }
     }
 
@@ -259,7 +259,7 @@ impl DataDirectory {
         }
 
         let stage = match lines.next() {
-            Some(LOG_CREATED_LINE) => LogStage::Begun,
+            Some(LOG_CREATED_LINE) => LogStage::Created,
             Some(COPYING_LINE) => LogStage::Copying,
             _ => LogStage::New,
         };
@@ -271,7 +271,7 @@ impl DataDirectory {
 
         let log_path = path.join("wal");
         let is_log_missing =
-            !log_path.exists() || stage == LogStage::Begun && is_empty_directory(&log_path);
+            !log_path.exists() || stage == LogStage::Created && is_empty_directory(&log_path);
         if is_log_missing && stage != LogStage::Copying {
             return Err(DirectoryError::LogGone(path.to_owned()));
         }
@@ -304,7 +304,7 @@ impl DataDirectory {
 
     /// Records that the log's files exist. From now on, their absence is treated as data loss.
     pub(crate) fn mark_log_created(&mut self) -> Result<(), DirectoryError> {
-        self.set_stage(LogStage::Begun)
+        self.set_stage(LogStage::Created)
     }
 
     /// Returns the directory of the log for groups that retain their entries, creating it if
@@ -379,7 +379,7 @@ impl DataDirectory {
 
         match self.stage {
             LogStage::New => {}
-            LogStage::Begun => lines.push(LOG_CREATED_LINE.to_owned()),
+            LogStage::Created => lines.push(LOG_CREATED_LINE.to_owned()),
             LogStage::Copying => lines.push(COPYING_LINE.to_owned()),
         }
         if self.has_entries {

@@ -100,7 +100,7 @@ impl NodeHandler {
         if node.admission.token.is_none() || self.handshake.borrow().is_authenticated() {
             Caller::Member
         } else {
-            Caller::Untokened(responder.connection().remote().ip())
+            Caller::Unauthenticated(responder.connection().remote().ip())
         }
     }
 
@@ -168,7 +168,9 @@ impl Handler for NodeHandler {
                 Caller::Member => {
                     node.dispatch_service_request(class, incoming.frame.content, incoming.responder)
                 }
-                Caller::Untokened(_) => self.reject_unauthenticated(node, &mut incoming.responder),
+                Caller::Unauthenticated(_) => {
+                    self.reject_unauthenticated(node, &mut incoming.responder)
+                }
             };
         }
 

@@ -74,11 +74,11 @@ pub(crate) enum PeerError {
     #[error("cannot resolve the address {0}: {1}")]
     Address(String, String),
     #[error("the address of {0} is still being resolved")]
-    LookedUp(PeerId),
+    Resolving(PeerId),
     #[error("status {0} received instead of a response")]
     Status(u16),
     #[error("{0}")]
-    Answer(String),
+    Response(String),
 }
 
 impl PeerConnections {
@@ -233,7 +233,7 @@ impl PeerConnections {
                 if self.resolving.insert(node.clone()) {
                     tokio::task::spawn_local(resolve_periodically(node, self.tasks.clone()));
                 }
-                return Err(PeerError::LookedUp(to.clone()));
+                return Err(PeerError::Resolving(to.clone()));
             }
         };
         Ok(client.peer().call(timeout, write))
@@ -339,7 +339,7 @@ pub(crate) async fn await_response(call: Call) -> Result<Message, PeerError> {
     let response = await_response_frame(call).await?;
     let frame = response.frame();
     Message::decode(frame.class, Bytes::copy_from_slice(frame.content))
-        .map_err(|error| PeerError::Answer(error.to_string()))
+        .map_err(|error| PeerError::Response(error.to_string()))
 }
 
 #[cfg(test)]
@@ -363,7 +363,7 @@ mod tests {
             call.map(drop)
         };
 
-        let still_resolving = Err(PeerError::LookedUp(peer.clone()));
+        let still_resolving = Err(PeerError::Resolving(peer.clone()));
         let local = LocalSet::new();
         local
             .run_until(async {

@@ -90,8 +90,8 @@ impl From<PeerError> for ServiceError {
         match error {
             PeerError::Call(CallError::Unsendable(_)) => Self::Unsendable(reason),
             PeerError::Call(error) if error.was_not_sent() => Self::NotSent(reason),
-            PeerError::Address(..) | PeerError::LookedUp(_) => Self::NotSent(reason),
-            PeerError::Call(_) | PeerError::Status(_) | PeerError::Answer(_) => {
+            PeerError::Address(..) | PeerError::Resolving(_) => Self::NotSent(reason),
+            PeerError::Call(_) | PeerError::Status(_) | PeerError::Response(_) => {
                 Self::NoAnswer(reason)
             }
         }

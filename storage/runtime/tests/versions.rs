@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use diwan_storage_log::provider::{ExternalLog, Kind, Proposed, Read as Barrier, Versions};
+use diwan_storage_log::provider::{ExternalLog, Kind, Proposed, Read as ReadCallback, Versions};
 use diwan_storage_log::{Command, SnapshotWriter, StateMachine};
 use diwan_storage_raft::PeerId;
 use diwan_storage_runtime::{GroupOptions, NodeMetrics, NodeOptions, StartError};
@@ -60,7 +60,7 @@ impl ExternalLog for NeverUpgradedLog {
         let _ = self.0.send(kind);
     }
 
-    fn read(&self, _: Barrier) {}
+    fn read(&self, _: ReadCallback) {}
 
     fn members(&self) -> Vec<String> {
         Vec::new()

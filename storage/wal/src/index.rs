@@ -85,7 +85,7 @@ pub(crate) struct GroupIndex {
     entries: VecDeque<Location>,
     /// Runs of equal terms in `entries`, as (first index, term).
     terms: VecDeque<(u64, u64)>,
-    /// Rewritten entries below `first`. Used only during recovery.
+    /// Rewritten entries below `first_index`. Used only during recovery.
     moved: BTreeMap<u64, (Location, u64)>,
 }
 

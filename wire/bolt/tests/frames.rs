@@ -259,7 +259,7 @@ fn arbitrary_head() -> impl Strategy<Value = Head> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(head in arbitrary_head(), class: Vec<u8>, header: Vec<u8>, content: Vec<u8>) {
+    fn frames_round_trip(head in arbitrary_head(), class: Vec<u8>, header: Vec<u8>, content: Vec<u8>) {
         let out = encode_frame(head, &class, &header, &content);
         let expected = Frame { head, class: &class, header: &header, content: &content };
         prop_assert_eq!(decode_whole_frame(&out), expected);

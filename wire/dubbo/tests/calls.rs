@@ -54,11 +54,14 @@ proptest! {
             version: "1".into(),
             method: "m".into(),
         };
-        let (mut request, mut response, mut seen) = (Vec::new(), Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut response = Vec::new();
+        let mut seen = Vec::new();
         let attachments = [(&*key, &*value)];
         write_invocation(&mut request, (1, true), &head, "Ljava/lang/String;", |encoder| encoder.value(&text), attachments);
         write_result(&mut response, 1, ResultKind::Value, |encoder| encoder.value(&text), &attachments);
-        let (request, response) = (&request[HEAD_BYTES..], &response[HEAD_BYTES..]);
+        let request = &request[HEAD_BYTES..];
+        let response = &response[HEAD_BYTES..];
         let limits = Limits::default();
         let invocation = Invocation::read(request, limits, |key, value| seen.push((key, value))).unwrap();
         let result = read_result(response, limits, |key, value| seen.push((key, value))).unwrap();

@@ -124,7 +124,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn eight_bytes_at_once_are_the_same(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+        fn crc64_matches_the_reference_implementation(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             prop_assert_eq!(crc64(&bytes), reference_crc64(&bytes));
         }
 

@@ -99,22 +99,25 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_does_not_matter_how_bytes_come(
+        fn scan_result_is_independent_of_chunk_boundaries(
             payloads in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..10),
             cuts in prop::collection::vec(1..9_usize, 1..50),
         ) {
             let packets: Vec<_> = payloads.into_iter().map(|payload| (0, payload)).collect();
             let sent = encode_packets(&packets);
-            let (mut one, mut other) = (CommandScanner::default(), CommandScanner::default());
+            let mut one = CommandScanner::default();
+            let mut other = CommandScanner::default();
             let whole = one.scan(&sent);
-            let (mut passed, mut come, mut changes_user) = (0, 0, false);
+            let mut passed = 0;
+            let mut received = 0;
+            let mut changes_user = false;
             for cut in cuts.into_iter().cycle() {
-                if come == sent.len() || changes_user {
+                if received == sent.len() || changes_user {
                     break;
                 }
-                come = sent.len().min(come + cut);
-                let passage = other.scan(&sent[passed..come]);
-                prop_assert!(passage.changes_user || come - passed - passage.bytes <= HEADER_BYTES);
+                received = sent.len().min(received + cut);
+                let passage = other.scan(&sent[passed..received]);
+                prop_assert!(passage.changes_user || received - passed - passage.bytes <= HEADER_BYTES);
                 passed += passage.bytes;
                 changes_user = passage.changes_user;
             }

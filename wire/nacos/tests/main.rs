@@ -92,12 +92,12 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn nothing_that_comes_panics(class in "(Config(Query|Publish|BatchListen)|Instance|Subscribe.{0,3})Request", json in any::<Vec<u8>>()) {
+    fn no_request_causes_a_panic(class in "(Config(Query|Publish|BatchListen)|Instance|Subscribe.{0,3})Request", json in any::<Vec<u8>>()) {
         let _ = Request::read(&Payload::new(&class, json));
     }
 
     #[test]
-    fn instances_come_back(ip in ".*", port: u16, hundredths in 0..10_000_u32, keys in prop::collection::btree_map(".*", prop::option::of(".*"), 0..4)) {
+    fn instances_round_trip(ip in ".*", port: u16, hundredths in 0..10_000_u32, keys in prop::collection::btree_map(".*", prop::option::of(".*"), 0..4)) {
         let weight = f64::from(hundredths) / 100.0;
         let instance = Instance { ip, port, weight, metadata: keys, ..Instance::default() };
         let json = serde_json::to_string(&instance).unwrap();
@@ -105,7 +105,7 @@ proptest! {
     }
 
     #[test]
-    fn payloads_come_back(class in ".*", json in any::<Vec<u8>>()) {
+    fn payloads_round_trip(class in ".*", json in any::<Vec<u8>>()) {
         let payload = Payload::new(&class, json);
         let bytes = prost::Message::encode_to_vec(&payload);
         prop_assert_eq!(&<Payload as prost::Message>::decode(&bytes[..]).unwrap(), &payload);

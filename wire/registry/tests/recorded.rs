@@ -145,7 +145,7 @@ fn zone_names(push: &Push) -> Vec<String> {
 proptest! {
     /// A message survives a round trip in both Hessian and protobuf.
     #[test]
-    fn both_forms_say_the_same(texts in prop::array::uniform6("[a-z]{1,8}"), port in 1..9_000i32, version in 1..i64::MAX) {
+    fn registrations_round_trip_in_every_codec(texts in prop::array::uniform6("[a-z]{1,8}"), port in 1..9_000i32, version in 1..i64::MAX) {
         let [id, group, zone, data, key, value] = texts;
         let mut publisher = diwan_wire_registry::PublisherRegister::default();
         publisher.base.data_id = Some(id);

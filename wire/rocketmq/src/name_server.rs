@@ -405,7 +405,8 @@ mod tests {
 
         #[test]
         fn a_truncated_registration_is_rejected(table in any_topic_table(), cut: prop::sample::Index) {
-            let (json, records) = (table.write(), encode_records(&table));
+            let json = table.write();
+            let records = encode_records(&table);
             prop_assert!(TopicTable::read(&json[..cut.index(json.len()).max(1)], false).is_err());
             prop_assert!(TopicTable::read_records(&records[..cut.index(records.len())]).is_err());
         }

@@ -199,7 +199,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn what_is_written_is_read(message in any_message()) {
+    fn messages_round_trip(message in any_message()) {
         for speech in all_encodings() {
             let bytes = encode_body(speech, &message);
             prop_assert_eq!(body::decode(speech.codes(), &bytes), Ok((message.clone(), speech)));

@@ -169,7 +169,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_written_is_read(
+    fn packets_round_trip(
         xid: i32,
         path in ".{0,20}",
         data: Vec<u8>,

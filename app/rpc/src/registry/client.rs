@@ -226,7 +226,7 @@ impl RegistryClient {
         let _ = self.shared.inputs.send(Input::Register {
             id: id.clone(),
             service: service.to_owned(),
-            wanted: Purpose::Publish(data),
+            purpose: Purpose::Publish(data),
         });
 
         Ok(Publication {
@@ -245,7 +245,7 @@ impl Discovery for RegistryClient {
             let _ = self.shared.inputs.send(Input::Register {
                 id: new_registration_id(),
                 service: service.to_owned(),
-                wanted: Purpose::Subscribe,
+                purpose: Purpose::Subscribe,
             });
             PublishedList {
                 sender: watch::Sender::new(Arc::default()),
@@ -311,10 +311,7 @@ impl Publication {
 
     fn unregister(&self, done_sender: Option<oneshot::Sender<bool>>) {
         let id = self.id.clone();
-        let input = Input::Unregister {
-            id,
-            tell: done_sender,
-        };
+        let input = Input::Unregister { id, done_sender };
         let _ = self.registry.shared.inputs.send(input);
     }
 }

@@ -15,7 +15,7 @@ const ROUND_BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duratio
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ConnectStep {
     /// Fetch the list of servers.
-    Ask,
+    FetchServers,
     /// Connect to this server.
     Connect(SocketAddr),
 }
@@ -33,7 +33,7 @@ impl ServerRotation {
     pub(super) fn next_step(&mut self) -> ConnectStep {
         self.untried
             .pop_front()
-            .map_or(ConnectStep::Ask, ConnectStep::Connect)
+            .map_or(ConnectStep::FetchServers, ConnectStep::Connect)
     }
 
     /// Starts a new round with `servers`, or with the previous servers if the list is empty.
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn lost_server_is_tried_last_in_the_next_round() {
         let mut dial = ServerRotation::default();
-        assert_eq!(dial.next_step(), ConnectStep::Ask);
+        assert_eq!(dial.next_step(), ConnectStep::FetchServers);
         dial.set_servers(vec![addr(1), addr(2), addr(3)], 1);
         assert_eq!(dial.next_step(), ConnectStep::Connect(addr(2)));
 

@@ -35,11 +35,11 @@ pub(super) enum Input {
     Register {
         id: RegistId,
         service: String,
-        wanted: Purpose,
+        purpose: Purpose,
     },
     Unregister {
         id: RegistId,
-        tell: Option<oneshot::Sender<bool>>,
+        done_sender: Option<oneshot::Sender<bool>>,
     },
     Servers(Result<Vec<SocketAddr>, ServerListError>),
     /// Result of connecting to a ZooKeeper server.
@@ -48,10 +48,10 @@ pub(super) enum Input {
     Connection(u64, ClientEvent),
     Pushed(u64, ReceivedData),
     PushRefused(String),
-    Answered(Ticket, Result<RegisterResponse, String>),
+    Response(Ticket, Result<RegisterResponse, String>),
     /// Result of resolving a list: the service, the list's number, the valid providers, and errors
     /// for the invalid entries.
-    Read(String, u64, Vec<Provider>, Vec<String>),
+    ListResolved(String, u64, Vec<Provider>, Vec<String>),
     SnapshotWritten(Result<(), String>),
     /// The last client handle was dropped.
     Abandoned,
@@ -60,7 +60,7 @@ pub(super) enum Input {
 enum LinkState {
     /// Waiting until this time before the next attempt.
     Waiting(Duration),
-    Asking,
+    FetchingServers,
     Connecting(Client),
     Connected(Client),
 }
@@ -166,12 +166,9 @@ impl Driver {
             Input::Register {
                 id,
                 service,
-                wanted,
-            } => self.state.register(id, &service, wanted, now),
-            Input::Unregister {
-                id,
-                tell: done_sender,
-            } => {
+                purpose,
+            } => self.state.register(id, &service, purpose, now),
+            Input::Unregister { id, done_sender } => {
                 if let Some(done_sender) = done_sender {
                     self.deregistration_waiters.insert(id.clone(), done_sender);
                 }
@@ -195,8 +192,8 @@ impl Driver {
             Input::PushRefused(reason) => self
                 .display
                 .emit_event(&RegistryEvent::PushRefused { reason }),
-            Input::Answered(ticket, response) => self.state.on_response(&ticket, response, now),
-            Input::Read(service, sequence, providers, unreadable) => {
+            Input::Response(ticket, response) => self.state.on_response(&ticket, response, now),
+            Input::ListResolved(service, sequence, providers, unreadable) => {
                 self.display
                     .on_list_resolved(&service, sequence, providers, unreadable);
             }
@@ -241,7 +238,7 @@ impl Driver {
 
     fn take_connect_step(&mut self) {
         match self.dial.next_step() {
-            ConnectStep::Ask => {
+            ConnectStep::FetchServers => {
                 let servers = self.options.servers.clone();
                 let inputs = self.inputs.clone();
                 let query = self.identity_query();
@@ -255,7 +252,7 @@ impl Driver {
                     };
                     let _ = inputs.send(Input::Servers(result));
                 });
-                self.link = LinkState::Asking;
+                self.link = LinkState::FetchingServers;
             }
             ConnectStep::Connect(addr) => self.connect(addr),
         }

@@ -54,7 +54,7 @@ pub(super) fn send_registration(
             .await
             .map_err(RegistrationError::Call)
             .and_then(decode_register_response);
-        let _ = inputs.send(Input::Answered(
+        let _ = inputs.send(Input::Response(
             ticket,
             response.map_err(|error| error.to_string()),
         ));

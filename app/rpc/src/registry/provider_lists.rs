@@ -95,7 +95,7 @@ impl ListPublisher {
         let inputs = self.inputs.clone();
         tokio::task::spawn_blocking(move || {
             let (providers, unreadable) = parse_providers(&instances);
-            let _ = inputs.send(Input::Read(service, number, providers, unreadable));
+            let _ = inputs.send(Input::ListResolved(service, number, providers, unreadable));
         });
     }
 

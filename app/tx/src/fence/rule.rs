@@ -196,7 +196,8 @@ mod tests {
 
         #[test]
         fn a_sagas_step_is_done_once_and_not_after_its_compensation(steps in prop::collection::vec(any::<bool>(), 0..12)) {
-            let (mut row, mut done) = (None, Vec::new());
+            let mut row = None;
+            let mut done = Vec::new();
             for acts in steps {
                 let step = if acts { Operation::Act } else { Operation::Compensate };
                 match decide(row, step) {

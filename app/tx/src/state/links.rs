@@ -76,7 +76,7 @@ pub(crate) enum Output {
     /// Close a connection. The driver must not report on it further.
     Close(Connection),
     /// Deliver the result of a request.
-    Answer(Ticket, Result<Message, Failure>),
+    Respond(Ticket, Result<Message, Failure>),
     /// Commit or roll back a branch, then call [`ClientStateMachine::on_order_finished`].
     Order {
         order: OrderId,
@@ -84,7 +84,7 @@ pub(crate) enum Output {
         end: BranchEndRequest,
     },
     /// Log and count an event.
-    Happened(Event),
+    Event(Event),
 }
 
 /// An event for logs and counters.
@@ -440,7 +440,7 @@ impl ClientStateMachine {
 
         match self.orders.admit(key, connection, id, limit) {
             Admission::New(order) => self.outputs.push(Output::Order { order, commit, end }),
-            Admission::Again => {
+            Admission::Duplicate => {
                 let server = server();
                 self.emit_event(Event::Held { server, end });
             }
@@ -569,11 +569,11 @@ impl ClientStateMachine {
     }
 
     fn complete_request(&mut self, ticket: Ticket, result: Result<Message, Failure>) {
-        self.outputs.push(Output::Answer(ticket, result));
+        self.outputs.push(Output::Respond(ticket, result));
     }
 
     fn emit_event(&mut self, event: Event) {
-        self.outputs.push(Output::Happened(event));
+        self.outputs.push(Output::Event(event));
     }
 }
 

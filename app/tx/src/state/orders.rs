@@ -45,7 +45,7 @@ pub(super) enum Admission {
     /// The order is new and must be executed.
     New(OrderId),
     /// An identical order is already in progress.
-    Again,
+    Duplicate,
     /// Too many orders are in progress.
     TooMany,
 }
@@ -65,7 +65,7 @@ impl Orders {
             // the older one.
             requesters.retain(|(requester, _)| *requester != connection);
             requesters.push((connection, id));
-            return Admission::Again;
+            return Admission::Duplicate;
         }
 
         if self.by_id.len() >= orders_max {

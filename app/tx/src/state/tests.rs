@@ -89,12 +89,12 @@ impl Harness {
                     message,
                 } => self.sent.push((connection, kind, id, message)),
                 Output::Close(connection) => self.closed.push(connection),
-                Output::Answer(ticket, result) => {
+                Output::Respond(ticket, result) => {
                     let before = self.results.insert(ticket, result);
                     assert_eq!(before, None, "request {ticket} was answered twice");
                 }
                 Output::Order { order, commit, end } => self.orders.push((order, commit, end)),
-                Output::Happened(event) => self.events.push(event),
+                Output::Event(event) => self.events.push(event),
             }
         }
     }
@@ -612,30 +612,30 @@ fn orders_beyond_the_limit_fail_as_retryable() {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    Ask {
+    Request {
         repeatable: bool,
     },
     Wait(u64),
     Connect(usize),
     Lose(usize),
     /// Responds to a server's newest request, or to an earlier ID.
-    Answer {
+    Respond {
         server: usize,
         back: i32,
     },
     Order(usize, i64),
-    CarryOut,
+    FinishOrder,
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        any::<bool>().prop_map(|repeatable| Step::Ask { repeatable }),
+        any::<bool>().prop_map(|repeatable| Step::Request { repeatable }),
         (0_u64..20_000).prop_map(Step::Wait),
         (0_usize..2).prop_map(Step::Connect),
         (0_usize..2).prop_map(Step::Lose),
-        (0_usize..2, 0_i32..3).prop_map(|(server, back)| Step::Answer { server, back }),
+        (0_usize..2, 0_i32..3).prop_map(|(server, back)| Step::Respond { server, back }),
         (0_usize..2, 0_i64..3).prop_map(|(server, branch)| Step::Order(server, branch)),
-        Just(Step::CarryOut),
+        Just(Step::FinishOrder),
     ]
 }
 
@@ -654,7 +654,7 @@ proptest! {
 
         for step in steps {
             match step {
-                Step::Ask { repeatable } => {
+                Step::Request { repeatable } => {
                     // Embed the request's number, so that sent frames can be identified.
                     let message = commit_message(&format!("{}", requests.len()));
                     let ticket = harness.request(message.clone(), repeatable);
@@ -675,7 +675,7 @@ proptest! {
                         harness.lose_connection(connection);
                     }
                 }
-                Step::Answer { server, back } => {
+                Step::Respond { server, back } => {
                     let last = harness.sent.iter().rev().find(|(to, ..)| to.server == server);
                     if let Some((connection, _, id, _)) = last.cloned() {
                         harness.respond(connection, id - back, committed_result());
@@ -692,7 +692,7 @@ proptest! {
                         }
                     }
                 }
-                Step::CarryOut => {
+                Step::FinishOrder => {
                     if let Some((order, branch)) = running.pop() {
                         harness.state.on_order_finished(order, &branch_ended(branch), harness.now);
                         harness.collect_outputs();

@@ -35,7 +35,7 @@ pub(super) struct LeaderState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaderStage {
     /// The owner is catching up on earlier blocks. The value is the end of the log, once known.
-    Arriving(Option<u64>),
+    CatchingUp(Option<u64>),
     Serving,
     /// Another node owns the log, and the outcome of the last append is still being determined.
     Deposed,
@@ -59,7 +59,7 @@ struct InFlightBlock {
 enum AppendAction {
     Append,
     /// Check who owns the log, using a poll whose request ID is at least `after`.
-    Look {
+    CheckOwner {
         after: u64,
     },
     /// Read the block number back to see what is stored there. `lost` means that another node owns
@@ -80,7 +80,7 @@ impl LeaderState {
         Self {
             nonce,
             term,
-            stage: LeaderStage::Arriving(None),
+            stage: LeaderStage::CatchingUp(None),
             first_request_id,
             lease_renewed_at,
             store_full_at: Duration::ZERO,
@@ -104,7 +104,7 @@ impl LeaderState {
 
     /// Returns whether this node has read everything that earlier owners appended.
     pub(super) fn is_caught_up(&self) -> bool {
-        !matches!(self.stage, LeaderStage::Arriving(_))
+        !matches!(self.stage, LeaderStage::CatchingUp(_))
     }
 
     pub(super) fn next_beat_at(&self, lease: Duration) -> Duration {
@@ -221,7 +221,7 @@ impl Log {
         // A new owner starts serving once it has applied all earlier blocks. A deposed one steps
         // down once the outcome of its last append is known.
         match lead.stage {
-            LeaderStage::Arriving(Some(end)) if applied >= end => {
+            LeaderStage::CatchingUp(Some(end)) if applied >= end => {
                 lead.stage = LeaderStage::Serving;
                 let epoch = lead.term;
                 self.steps
@@ -261,7 +261,7 @@ impl Log {
                         bytes_max: 1,
                     })
                 }
-                AppendAction::Look { .. } => {
+                AppendAction::CheckOwner { .. } => {
                     self.follower.must_poll = true;
                     None
                 }
@@ -276,7 +276,7 @@ impl Log {
     }
 
     pub(super) fn needs_log_end(&self) -> bool {
-        matches!(&self.role, Role::Leading(lead) if lead.stage == LeaderStage::Arriving(None))
+        matches!(&self.role, Role::Leading(lead) if lead.stage == LeaderStage::CatchingUp(None))
     }
 
     pub(super) fn handle_head_as_leader(&mut self, request_id: u64, seen: Seen) {
@@ -291,14 +291,14 @@ impl Log {
         if let Some(in_flight) = &mut lead.in_flight {
             let number = in_flight.block.number;
             match in_flight.next_action {
-                AppendAction::Look { after } if request_id >= after && is_owner => {
+                AppendAction::CheckOwner { after } if request_id >= after && is_owner => {
                     in_flight.next_action = AppendAction::Verify { lost: false };
                 }
                 // The term is over and the block was not appended, so it never will be.
-                AppendAction::Look { .. } if !is_owner && seen.next <= number => {
+                AppendAction::CheckOwner { .. } if !is_owner && seen.next <= number => {
                     return self.step_down(Outcome::NotCarriedOut);
                 }
-                AppendAction::Look { .. } if !is_owner => {
+                AppendAction::CheckOwner { .. } if !is_owner => {
                     in_flight.next_action = AppendAction::Verify { lost: true }
                 }
                 _ => {}
@@ -309,8 +309,8 @@ impl Log {
             return self.handle_lost_ownership();
         }
 
-        if lead.stage == LeaderStage::Arriving(None) {
-            lead.stage = LeaderStage::Arriving(Some(seen.next));
+        if lead.stage == LeaderStage::CatchingUp(None) {
+            lead.stage = LeaderStage::CatchingUp(Some(seen.next));
         }
         self.resolve_uncertain_seal(request_id);
     }
@@ -363,7 +363,7 @@ impl Log {
     /// Handles a rejected append. Either the block is already stored or another node owns the log.
     pub(super) fn handle_append_rejected(&mut self) {
         let after = self.next_request_id;
-        self.mark_append_uncertain(AppendAction::Look { after });
+        self.mark_append_uncertain(AppendAction::CheckOwner { after });
     }
 
     pub(super) fn handle_append_failure(&mut self, failure: Failure) {
@@ -480,7 +480,7 @@ impl Log {
             self.steps.push(Step::Ended { ticket, outcome });
         }
 
-        if !matches!(lead.stage, LeaderStage::Arriving(_)) {
+        if !matches!(lead.stage, LeaderStage::CatchingUp(_)) {
             let epoch = lead.term;
             self.steps
                 .push(Step::Leadership(Leadership::Stop { epoch }));

@@ -415,7 +415,7 @@ impl Node {
         action: impl FnOnce(&mut PeerConnections) -> Result<T, peers::PeerError>,
     ) -> Result<T, peers::PeerError> {
         let Some(peers) = self.peers.get() else {
-            return Err(peers::PeerError::Answer("the node is starting".into()));
+            return Err(peers::PeerError::Response("the node is starting".into()));
         };
         action(&mut peers.borrow_mut())
     }

@@ -105,16 +105,16 @@ impl RegistryStateMachine {
         &mut self,
         id: RegistId,
         service: &str,
-        wanted: Purpose,
+        purpose: Purpose,
         now: Now,
     ) {
-        if wanted == Purpose::Subscribe {
+        if purpose == Purpose::Subscribe {
             self.lists.add(&id, service, now.monotonic);
         }
 
         let registration = Registration {
             service: service.to_owned(),
-            purpose: wanted,
+            purpose,
             is_ending: false,
             version: 1,
             timestamp_ms: now.unix_ms,

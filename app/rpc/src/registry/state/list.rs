@@ -65,14 +65,14 @@ pub(in super::super) type Instances = Vec<String>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PushOutcome {
     Outdated,
-    Taken,
+    Accepted,
     /// The list is held back, and this is the first such push, so an event is due.
     HeldBack {
         kept: usize,
         came: usize,
     },
     /// The list is held back, and no event is due.
-    Waits,
+    StillHeldBack,
 }
 
 /// Effect of an expired deadline.
@@ -156,7 +156,7 @@ impl ServiceList {
             self.settled = true;
             self.held = None;
             self.accepted = Some(list);
-            return PushOutcome::Taken;
+            return PushOutcome::Accepted;
         }
 
         // Further pushes replace the held list, but do not extend its deadline.
@@ -171,7 +171,7 @@ impl ServiceList {
                 kept: accepted_count,
                 came: pushed_count,
             },
-            _ => PushOutcome::Waits,
+            _ => PushOutcome::StillHeldBack,
         }
     }
 

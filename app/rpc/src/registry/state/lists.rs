@@ -103,8 +103,8 @@ impl ServiceLists {
                 kept,
                 came,
             }),
-            PushOutcome::Waits => {}
-            PushOutcome::Taken => self.store_in_snapshot(id),
+            PushOutcome::StillHeldBack => {}
+            PushOutcome::Accepted => self.store_in_snapshot(id),
         }
 
         self.touch(id);

@@ -67,9 +67,9 @@ impl Harness {
     }
 
     fn publish(&mut self, id: &str) {
-        let wanted = Purpose::Publish("127.0.0.1:1?p=1".to_owned());
+        let purpose = Purpose::Publish("127.0.0.1:1?p=1".to_owned());
         self.state
-            .register(RegistId(id.to_owned()), SERVICE, wanted, self.now);
+            .register(RegistId(id.to_owned()), SERVICE, purpose, self.now);
     }
 
     fn subscribe(&mut self) {

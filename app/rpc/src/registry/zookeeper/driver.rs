@@ -35,7 +35,7 @@ enum LinkState {
     /// Waiting until this time before the next attempt.
     Waiting(Duration),
     /// Resolving the server addresses.
-    Asking,
+    FetchingServers,
     Dialing,
     Connected(Connection),
 }
@@ -150,12 +150,9 @@ impl Driver {
             Input::Register {
                 id,
                 service,
-                wanted,
-            } => self.state.register(id, &service, wanted, now),
-            Input::Unregister {
-                id,
-                tell: done_sender,
-            } => {
+                purpose,
+            } => self.state.register(id, &service, purpose, now),
+            Input::Unregister { id, done_sender } => {
                 if let Some(done_sender) = done_sender {
                     self.deregistration_waiters.insert(id.clone(), done_sender);
                 }
@@ -167,7 +164,7 @@ impl Driver {
                 self.state.on_opened(now);
             }
             Input::Dialed(addr, Err(reason)) => self.on_connect_failed(addr, reason),
-            Input::Read(service, number, providers, unreadable) => {
+            Input::ListResolved(service, number, providers, unreadable) => {
                 self.display
                     .on_list_resolved(&service, number, providers, unreadable);
             }
@@ -177,7 +174,7 @@ impl Driver {
             Input::Connection(..)
             | Input::Pushed(..)
             | Input::PushRefused(_)
-            | Input::Answered(..) => {}
+            | Input::Response(..) => {}
         }
     }
 
@@ -220,14 +217,14 @@ impl Driver {
         let inputs = self.inputs.clone();
 
         match self.dial.next_step() {
-            ConnectStep::Ask => {
+            ConnectStep::FetchServers => {
                 let servers = self.servers.clone();
                 tokio::task::spawn_local(async move {
                     let names = servers.iter().map(String::as_str).collect();
                     let result = resolve_servers(names).await;
                     let _ = inputs.send(Input::Servers(result));
                 });
-                self.link = LinkState::Asking;
+                self.link = LinkState::FetchingServers;
             }
             ConnectStep::Connect(addr) => {
                 tokio::task::spawn_local(async move {

@@ -55,10 +55,13 @@ impl Packet {
 pub(super) enum ConnectionError {
     #[error("{0}")]
     Undecodable(#[from] diwan_wire_zookeeper::DecodeError),
-    #[error("received a response to request {came}, expected {awaited:?}")]
-    OutOfOrder { came: i32, awaited: Option<i32> },
+    #[error("received a response to request {received}, expected {expected:?}")]
+    OutOfOrder {
+        received: i32,
+        expected: Option<i32>,
+    },
     #[error("the server did not respond for {0:?}")]
-    Silent(Duration),
+    Timeout(Duration),
     #[error("the session has expired")]
     Expired,
     #[error("{0}")]
@@ -73,9 +76,9 @@ struct Session {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LinkState {
-    Away,
+    Closed,
     /// The handshake is in progress.
-    Greeting,
+    Handshaking,
     Open,
 }
 
@@ -98,11 +101,11 @@ enum RequestPurpose {
     /// Creates a provider's node. Holds the number of consecutive attempts.
     Publish(RegistId, u32),
     /// Checks which session owns an existing provider node.
-    Whose(RegistId, u32),
+    CheckOwner(RegistId, u32),
     Withdraw(RegistId),
     List(RegistId),
     /// Watches for the creation of the missing parent node of the providers.
-    Appears(RegistId),
+    WatchParent(RegistId),
 }
 
 /// Maximum number of consecutive attempts to create a node before a failure is reported.
@@ -144,7 +147,7 @@ impl SessionStateMachine {
             lists_read: 0,
             session: None,
             zxid: 0,
-            link: LinkState::Away,
+            link: LinkState::Closed,
             last_received: Duration::ZERO,
             last_pinged: Duration::ZERO,
             xid: 0,
@@ -200,7 +203,7 @@ impl SessionStateMachine {
 
     /// Handles a new TCP connection by starting the session handshake.
     pub(super) fn on_opened(&mut self, now: Duration) {
-        self.link = LinkState::Greeting;
+        self.link = LinkState::Handshaking;
         self.expire_if_overdue(now);
 
         let (session_id, password) = match &self.session {
@@ -221,7 +224,7 @@ impl SessionStateMachine {
 
     /// Handles a lost connection. The provider lists are kept.
     pub(super) fn on_closed(&mut self) {
-        self.link = LinkState::Away;
+        self.link = LinkState::Closed;
         self.in_flight.clear();
         self.packets.clear();
         self.lists.on_disconnected();
@@ -317,8 +320,8 @@ impl SessionStateMachine {
             .filter(|(xid, ..)| *xid == received_xid);
         let Some((_, request, request_purpose)) = next else {
             return Err(ConnectionError::OutOfOrder {
-                came: received_xid,
-                awaited: expected_xid,
+                received: received_xid,
+                expected: expected_xid,
             });
         };
 
@@ -336,7 +339,7 @@ impl SessionStateMachine {
         match request_purpose {
             RequestPurpose::Prepare => {}
             RequestPurpose::Publish(id, tries) => self.on_create_response(&id, tries, result, now),
-            RequestPurpose::Whose(id, tries) => self.on_owner(&id, tries, result, now),
+            RequestPurpose::CheckOwner(id, tries) => self.on_owner(&id, tries, result, now),
             RequestPurpose::Withdraw(id) => match result {
                 Ok(_) | Err(ErrorCode::NO_NODE) => self.remove(&id, true),
                 Err(code) => self.retry_after_failure(&id, code, now),
@@ -345,10 +348,10 @@ impl SessionStateMachine {
                 Ok(Response::Children(names, _)) => self.on_children(&id, &names, now),
                 Ok(_) => {}
                 // Only `exists` can watch a node that does not exist yet.
-                Err(ErrorCode::NO_NODE) => self.send_exists(id, RequestPurpose::Appears),
+                Err(ErrorCode::NO_NODE) => self.send_exists(id, RequestPurpose::WatchParent),
                 Err(code) => self.retry_after_failure(&id, code, now),
             },
-            RequestPurpose::Appears(id) => match result {
+            RequestPurpose::WatchParent(id) => match result {
                 // The node was created in the meantime.
                 Ok(_) => self.schedule(&id, now),
                 Err(ErrorCode::NO_NODE) => self.on_children(&id, &[], now),
@@ -387,7 +390,7 @@ impl SessionStateMachine {
                 );
             }
             Err(ErrorCode::NODE_EXISTS) if tries < TRIES_MAX => {
-                self.send_exists(id.clone(), |id| RequestPurpose::Whose(id, tries));
+                self.send_exists(id.clone(), |id| RequestPurpose::CheckOwner(id, tries));
             }
             Err(code) => self.retry_after_failure(id, code, now),
         }
@@ -469,16 +472,16 @@ impl SessionStateMachine {
     pub(super) fn advance(&mut self, now: Duration) -> Result<(), ConnectionError> {
         self.lists.advance(now, &mut self.events);
         match self.link {
-            LinkState::Away => self.expire_if_overdue(now),
-            LinkState::Greeting | LinkState::Open if self.read_deadline() <= now => {
-                return Err(ConnectionError::Silent(self.read_timeout()));
+            LinkState::Closed => self.expire_if_overdue(now),
+            LinkState::Handshaking | LinkState::Open if self.read_deadline() <= now => {
+                return Err(ConnectionError::Timeout(self.read_timeout()));
             }
             LinkState::Open if self.ping_at() <= now => {
                 self.last_pinged = now;
                 self.packets
                     .push(Packet::Request(Request::PING_XID, Request::Ping));
             }
-            LinkState::Greeting | LinkState::Open => {}
+            LinkState::Handshaking | LinkState::Open => {}
         }
 
         self.send_due(now);
@@ -567,8 +570,8 @@ impl SessionStateMachine {
     pub(super) fn next_deadline(&self) -> Option<Duration> {
         let due = self.due.first().filter(|_| self.may_send());
         let link = match self.link {
-            LinkState::Away => self.session_deadline(),
-            LinkState::Greeting => Some(self.read_deadline()),
+            LinkState::Closed => self.session_deadline(),
+            LinkState::Handshaking => Some(self.read_deadline()),
             LinkState::Open => Some(self.read_deadline().min(self.ping_at())),
         };
         let due = due.map(|(due_at, _)| *due_at);
@@ -594,7 +597,7 @@ impl SessionStateMachine {
 
     fn read_deadline(&self) -> Duration {
         // During the handshake, the timeout starts when the request is sent.
-        let since = if self.link == LinkState::Greeting {
+        let since = if self.link == LinkState::Handshaking {
             self.last_pinged
         } else {
             self.last_received

@@ -247,9 +247,9 @@ impl Harness {
     }
 
     fn publish(&mut self, port: u16) {
-        let wanted = Purpose::Publish(provider_entry(port));
+        let purpose = Purpose::Publish(provider_entry(port));
         self.state
-            .register(regist_id(&port.to_string()), SERVICE, wanted, self.now);
+            .register(regist_id(&port.to_string()), SERVICE, purpose, self.now);
     }
 
     fn subscribe(&mut self) {
@@ -350,8 +350,8 @@ impl Harness {
         super::layout::select_instances(&names, SERVICE)
     }
 
-    fn count_events(&self, wanted: impl Fn(&RegistryEvent) -> bool) -> usize {
-        self.events.iter().filter(|event| wanted(event)).count()
+    fn count_events(&self, is_match: impl Fn(&RegistryEvent) -> bool) -> usize {
+        self.events.iter().filter(|event| is_match(event)).count()
     }
 }
 
@@ -510,7 +510,7 @@ fn pings_keep_the_session_and_an_unresponsive_server_times_out() {
     harness.now += silence;
     assert_eq!(
         harness.state.advance(harness.now),
-        Err(ConnectionError::Silent(silence))
+        Err(ConnectionError::Timeout(silence))
     );
 
     // The handshake also has a timeout.
@@ -550,8 +550,8 @@ fn unexpected_responses_close_the_connection() {
     assert_eq!(
         harness.state.on_packet(&packet, harness.now),
         Err(ConnectionError::OutOfOrder {
-            came: 99,
-            awaited: None
+            received: 99,
+            expected: None
         })
     );
 
@@ -568,11 +568,11 @@ enum Fault {
     Cut(usize),
     Expire,
     Wipe,
-    Comes(u16),
-    Goes(u16),
+    AddProvider(u16),
+    RemoveProvider(u16),
     Publish,
     Unpublish(u16),
-    Passes(u64),
+    AdvanceTime(u64),
 }
 
 fn any_fault() -> impl Strategy<Value = Fault> {
@@ -580,11 +580,11 @@ fn any_fault() -> impl Strategy<Value = Fault> {
         4 => (0..9_usize).prop_map(Fault::Cut),
         1 => Just(Fault::Expire),
         1 => Just(Fault::Wipe),
-        2 => (50..60_u16).prop_map(Fault::Comes),
-        2 => (50..60_u16).prop_map(Fault::Goes),
+        2 => (50..60_u16).prop_map(Fault::AddProvider),
+        2 => (50..60_u16).prop_map(Fault::RemoveProvider),
         2 => Just(Fault::Publish),
         1 => (1..9_u16).prop_map(Fault::Unpublish),
-        4 => (0..9_000_u64).prop_map(Fault::Passes),
+        4 => (0..9_000_u64).prop_map(Fault::AdvanceTime),
     ]
 }
 
@@ -612,8 +612,8 @@ proptest! {
                     harness.server.wipe();
                     harness.drop_connection();
                 }
-                Fault::Comes(port) => harness.server.add_provider(port),
-                Fault::Goes(port) => {
+                Fault::AddProvider(port) => harness.server.add_provider(port),
+                Fault::RemoveProvider(port) => {
                     let _ = harness.server.delete(&format!("{PATH}/{}", node_name(&provider_entry(port))));
                 }
                 Fault::Publish => {
@@ -626,7 +626,7 @@ proptest! {
                         harness.state.unregister(&regist_id(&port.to_string()), harness.now);
                     }
                 }
-                Fault::Passes(ms) => harness.advance_time(Duration::from_millis(ms)),
+                Fault::AdvanceTime(ms) => harness.advance_time(Duration::from_millis(ms)),
             }
         }
 
