@@ -4,6 +4,7 @@
 mod method;
 mod signature;
 mod types_file;
+mod unwind_safety;
 
 pub use method::{CallError, MethodCall, SignatureCache};
 pub use signature::{UnclosedSignature, parse_method, parse_service};

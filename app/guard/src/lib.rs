@@ -32,6 +32,7 @@ mod state;
 mod system;
 mod timeline;
 mod tokens;
+mod unwind_safety;
 mod value;
 mod window;
 

@@ -39,6 +39,7 @@ mod heartbeat;
 mod message;
 mod options;
 mod producer;
+mod unwind_safety;
 
 pub use admin::AdminConnection;
 pub use consumer::{Consumer, Refused};

@@ -45,6 +45,7 @@ pub mod server;
 mod trace;
 #[cfg(feature = "triple")]
 mod triple;
+mod unwind_safety;
 mod value_encoding;
 
 pub use binding::{Binding, NO_VERSION};

@@ -37,6 +37,7 @@ mod ring;
 mod ring_buffer;
 mod span;
 mod tracer;
+mod unwind_safety;
 
 pub use attributes::AttributeValue;
 pub use comma_format::{CommaDigest, CommaStatistic};

@@ -27,6 +27,7 @@ mod rpc;
 mod state;
 mod tcc;
 mod transactional;
+mod unwind_safety;
 #[cfg(feature = "mysql")]
 mod xa;
 

@@ -28,6 +28,7 @@ mod metric;
 mod named;
 mod readings;
 mod text;
+mod unwind_safety;
 
 pub use calls::{CallMeter, Side};
 pub use exemplar::Exemplar;

@@ -38,6 +38,7 @@ mod stream;
 mod system_roots;
 mod tls;
 mod tls_contexts;
+mod unwind_safety;
 mod workers;
 
 pub use address::{Address, Listening};

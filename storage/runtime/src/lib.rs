@@ -53,6 +53,7 @@ mod snapshot;
 mod start;
 mod stopped;
 mod traffic;
+mod unwind_safety;
 mod version;
 mod watch;
 

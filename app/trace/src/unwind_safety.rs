@@ -1,0 +1,29 @@
+//! Unwind safety of the public types that hold a lock.
+//!
+//! Applications pass these types to `catch_unwind`. The locks of `parking_lot` are not
+//! `RefUnwindSafe`, unlike those of the standard library, so the traits are implemented explicitly.
+
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
+use crate::{SpanContext, Tracer};
+
+impl UnwindSafe for SpanContext {}
+impl RefUnwindSafe for SpanContext {}
+
+impl UnwindSafe for Tracer {}
+impl RefUnwindSafe for Tracer {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Ended;
+
+    fn assert_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
+
+    #[test]
+    fn types_that_hold_a_lock_are_unwind_safe() {
+        assert_unwind_safe::<Ended>();
+        assert_unwind_safe::<SpanContext>();
+        assert_unwind_safe::<Tracer>();
+    }
+}
