@@ -241,29 +241,24 @@ fn local_address() -> Ipv4Addr {
     })
 }
 
-/// FNV-1a, which SOFATracer's Zipkin plugin uses to turn a span ID such as `0.1` into a number.
-fn fnv1a_hash(text: &str) -> u64 {
-    fnv1a(text.bytes())
-}
-
 /// Converts a trace ID to OpenTelemetry's 16 bytes. A hex ID is zero-padded and any other ID is
 /// hashed.
 pub(crate) fn trace_bytes(id: &str) -> [u8; 16] {
     // Trace IDs of load tests end in `T`.
     let digits = id.strip_suffix('T').unwrap_or(id);
     diwan_wire_otlp::from_hex(digits).unwrap_or_else(|| {
-        let halves = [fnv1a_hash(id), fnv1a_hash(&format!("{id} "))];
+        let halves = [fnv1a(id.bytes()), fnv1a(format!("{id} ").bytes())];
         (u128::from(halves[0]) << 64 | u128::from(halves[1])).to_be_bytes()
     })
 }
 
-/// Converts a span ID to OpenTelemetry's 8 bytes. A 16-digit hex ID is kept and any other ID is
-/// hashed.
+/// Converts a span ID to OpenTelemetry's 8 bytes. A 16-digit hex ID is kept. Any other ID, such as
+/// `0.1`, is hashed with FNV-1a, as in SOFATracer's Zipkin plugin.
 pub(crate) fn span_bytes(id: &str) -> [u8; 8] {
     let foreign = (id.len() == 16)
         .then(|| diwan_wire_otlp::from_hex(id))
         .flatten();
-    foreign.unwrap_or_else(|| fnv1a_hash(id).to_be_bytes())
+    foreign.unwrap_or_else(|| fnv1a(id.bytes()).to_be_bytes())
 }
 
 #[cfg(test)]
