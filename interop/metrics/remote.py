@@ -1,18 +1,18 @@
 """Checks remote write in both directions, remote queries, and the forwarding of spans and logs."""
 
 import json
+import shutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
-from threading import Thread
+from http.server import BaseHTTPRequestHandler
 
 import grpc
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2_grpc import LogsServiceStub
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2_grpc import TraceServiceStub
-from servers import TIMEOUT_S, Node, Prometheus, Store, VictoriaMetrics, encode_samples, encode_series, eventually, expect, passed, request
+from servers import TIMEOUT_S, Node, Prometheus, Store, VictoriaMetrics, encode_samples, encode_series, eventually, expect, passed, request, serve
 
 START_S = int(time.time()) - 600
 COLLECTOR_PORT = 14318
@@ -78,6 +78,12 @@ def check_target(target: Store) -> None:
         eventually(f"the samples in {target.name} after its outage", delivered, expected)
         passed(f"{target.name} receives every sample across its outage, a restart and a kill of the node")
 
+        node.kill()
+        shutil.rmtree(node.directory / "data")
+        node.start()
+        expect("the history after the loss of the node's disk", node.samples("forwarded_total[5m]", time=START_S + 100), expected)
+        passed(f"{target.name} is a second copy of the samples")
+
         target.write(encode_series({"__name__": "only_remote", "site": "north"}, encode_samples([(START_S * 1000, 42)])))
         eventually("the remote series", lambda: target.values("only_remote", time=START_S), {"": 42})
         expect("a remote query", node.values("only_remote * 2", "site", time=START_S), {"north": 84})
@@ -101,24 +107,14 @@ def collector(received: set[str], busy_requests: int = 0) -> Iterator[None]:
     """Runs an OTLP/HTTP endpoint that records the names of spans and the bodies of logs. It rejects the first requests."""
     statuses = iter([503] * busy_requests)
 
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self) -> None:
-            body, status = self.rfile.read(int(self.headers["Content-Length"])), next(statuses, 200)
-            if status == 200:
-                received.update(decode(self.path, self.headers["Content-Type"], body))
-            self.send_response(status)
-            self.send_header("Content-Length", "0")
-            self.end_headers()
+    def respond(call: BaseHTTPRequestHandler, body: bytes) -> tuple[int, str]:
+        status = next(statuses, 200)
+        if status == 200:
+            received.update(decode(call.path, call.headers["Content-Type"], body))
+        return status, ""
 
-        def log_message(self, *_: object) -> None:
-            pass
-
-    with HTTPServer(("127.0.0.1", COLLECTOR_PORT), Handler) as server:
-        Thread(target=server.serve_forever, args=(0.05,)).start()
-        try:
-            yield
-        finally:
-            server.shutdown()
+    with serve(COLLECTOR_PORT, respond):
+        yield
 
 
 def decode(path: str, content_type: str, body: bytes) -> list[str]:

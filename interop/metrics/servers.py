@@ -5,6 +5,7 @@ Each check is started as `CHECK DIWAN WORK`. The checks use fixed ports, so run 
 
 import json
 import os
+import ssl
 import struct
 import subprocess
 import sys
@@ -12,8 +13,11 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "testkit/python"))
@@ -44,12 +48,42 @@ def eventually(name: str, read: Callable[[], object], expected: object = True, i
     testkit.eventually_equal(name, read, expected, timeout_s=TIMEOUT_S, interval_s=interval_s)
 
 
-def request(url: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> tuple[int, bytes]:
+def request(url: str, body: bytes | None = None, headers: dict[str, str] | None = None, method: str | None = None) -> tuple[int, bytes]:
     try:
-        with HTTP.open(urllib.request.Request(url, body, headers or {}), timeout=TIMEOUT_S) as response:
+        with HTTP.open(urllib.request.Request(url, body, headers or {}, method=method), timeout=TIMEOUT_S) as response:
             return response.status, response.read()
     except urllib.error.HTTPError as error:
         return error.code, error.read()
+
+
+@contextmanager
+def serve(port: int, respond: Callable[[BaseHTTPRequestHandler, bytes], tuple[int, str]], tls: ssl.SSLContext | None = None) -> Iterator[None]:
+    """Runs an HTTP server. `respond` returns a status with the body, or with the location of a redirect."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            status, text = respond(self, self.rfile.read(int(self.headers.get("Content-Length", 0))))
+            self.send_response(status)
+            if status == 307:
+                self.send_header("Location", text)
+            self.send_header("Content-Type", "application/json" if text.startswith("[") else "text/plain")
+            self.send_header("Content-Length", str(len(text.encode())))
+            self.end_headers()
+            self.wfile.write(text.encode())
+
+        do_POST = do_GET
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        Thread(target=server.serve_forever, args=(0.05,)).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
 
 
 def varint(number: int) -> bytes:
@@ -140,6 +174,12 @@ class Node(Store):
 
     def diwan(self, *arguments: object) -> str:
         return run(DIWAN, *arguments, directory=self.directory)
+
+    def store_config(self, path: Path) -> None:
+        """Stores a prometheus.yml as soon as the node's log accepts it."""
+        body = json.dumps({"text": path.read_text()}).encode()
+        url = "http://127.0.0.1:8790/metrics/v1/config"
+        eventually("the node stores prometheus.yml", lambda: request(url, body, {"Content-Type": "application/json"}, "PUT")[0], 200)
 
 
 class Prometheus(Store):

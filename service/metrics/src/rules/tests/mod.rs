@@ -1,4 +1,4 @@
-//! Tests of the parts that need no node. `bin/diwan/tests/alerts.rs` tests whole clusters.
+//! Tests of the parts that need no node. `bin/diwan/tests/alerts` tests whole clusters.
 
 mod alerts;
 mod files;

@@ -1,6 +1,8 @@
 //! Rules, alerts and notifications on real nodes. One mock is both the scrape target and the
 //! receiver.
 
+mod on_call;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
@@ -127,11 +129,21 @@ struct MetricsNode {
 
 impl MetricsNode {
     fn start(root: &Path, id: &str, peers: &str, mock: &MockEndpoint) -> Self {
+        Self::start_with_job_settings(root, id, peers, mock, "")
+    }
+
+    fn start_with_job_settings(
+        root: &Path,
+        id: &str,
+        peers: &str,
+        mock: &MockEndpoint,
+        job_settings: &str,
+    ) -> Self {
         let api = free_address();
         let jobs = free_address();
         let config = root.join(format!("{id}.toml"));
         let settings = format!(
-            "[job]\nlisten = '{jobs}'\n[metrics]\nlisten = '{api}'\nscrape = ['shop={}/metrics']\n\
+            "[job]\nlisten = '{jobs}'\n{job_settings}\n[metrics]\nlisten = '{api}'\nscrape = ['shop={}/metrics']\n\
              scrape_interval_ms = 500\nevaluation_interval_ms = 500\n",
             mock.url
         );
@@ -336,12 +348,16 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     );
     server.wait_for_series("ALERTS", 0);
     server.wait_for_series("shop:errors", 0);
-    let is_firing = |entry: &&(String, Value)| entry.0 == "/hook" && entry.1["status"] == "firing";
-    assert_eq!(mock.state().messages.iter().filter(is_firing).count(), 1);
+
+    // The restart has sent nothing. The group still fired when most of its alerts were resolved.
+    let messages = mock.state().messages.clone();
+    let webhook_messages = messages.iter().filter(|(path, _)| path == "/hook");
+    let statuses = Vec::from_iter(webhook_messages.map(|(_, body)| &body["status"]));
+    assert_eq!(statuses, ["firing", "firing", "resolved"]);
 }
 
 #[test]
-fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
+fn a_new_leader_delivers_the_pending_notification_and_reports_the_lost_node() {
     let root = tempfile::tempdir().unwrap();
     let mock = MockEndpoint::start();
     let ids = [(); 3].map(|()| free_address());
@@ -382,7 +398,7 @@ fn a_new_leader_delivers_the_queued_notification_and_reports_the_lost_node() {
         ..MockState::default()
     };
     assert_eq!(
-        mock.wait_for_message("/hook", "cart has 1 errors")["status"],
+        mock.wait_for_message("/hook", "cart has")["status"],
         "firing"
     );
     assert_eq!(
