@@ -34,7 +34,7 @@ fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
     };
 
     let mut change = last.value - first.value;
-    if is_counter {
+    if is_counter && window.may_decrease {
         let resets = window
             .samples
             .windows(2)
@@ -176,14 +176,14 @@ impl Evaluator<'_> {
         let keeps_name = matches!(name, "first_over_time" | "last_over_time");
 
         // The name of the last metric that was examined for remarks.
-        let mut examined = None;
+        let mut annotated_metric = None;
         self.eval_ranges(range, steps, &mut |row| {
             let mut values = Vec::with_capacity(steps.count);
-            let mut processed = 0;
+            let mut samples_since_check = 0;
             for (step, window) in row.windows.for_samples(row.samples).enumerate() {
-                processed += window.samples.len();
-                if processed > SAMPLES_PER_CHECK {
-                    processed = 0;
+                samples_since_check += window.samples.len();
+                if samples_since_check > SAMPLES_PER_CHECK {
+                    samples_since_check = 0;
                     self.check_cancelled()?;
                 }
                 let argument = scalar.get(step).copied().unwrap_or_default();
@@ -197,8 +197,8 @@ impl Evaluator<'_> {
             };
 
             let metric = row.labels.get(METRIC_NAME);
-            if examined.as_deref() != Some(metric) && row.has_values() {
-                examined = Some(metric.to_owned());
+            if annotated_metric.as_deref() != Some(metric) && row.has_values() {
+                annotated_metric = Some(metric.to_owned());
                 self.annotate(match name {
                     "rate" | "increase" => check_counter(&row.labels),
                     "quantile_over_time" => Annotation::for_quantiles(&scalar),

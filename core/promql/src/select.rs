@@ -21,6 +21,9 @@ pub(crate) struct Window<'a> {
     /// The start of the window, which is excluded, in milliseconds.
     pub(crate) start_ms: i64,
     pub(crate) end_ms: i64,
+    /// Whether a value is below the one before it anywhere in the series. If not, no window has to
+    /// be searched for counter resets.
+    pub(crate) may_decrease: bool,
 }
 
 /// The windows of a range vector at all steps.
@@ -34,6 +37,7 @@ pub(crate) struct Windows {
 impl Windows {
     /// Returns the window of each step. `samples` are those of one series.
     pub(crate) fn for_samples(self, samples: &[Sample]) -> impl Iterator<Item = Window<'_>> {
+        let may_decrease = samples.windows(2).any(|pair| pair[1].value < pair[0].value);
         let mut first = 0;
         let mut after = 0;
         self.ends.times_ms().map(move |end_ms| {
@@ -51,6 +55,7 @@ impl Windows {
                 samples: &samples[first..after],
                 start_ms,
                 end_ms,
+                may_decrease,
             }
         })
     }
@@ -198,6 +203,8 @@ impl Evaluator<'_> {
             .step
             .map_or(self.options.subquery_step_ms, clamped_millis)
             .max(1);
+        // The steps are numbered from the Unix epoch, so that they do not move with the query's
+        // time.
         let first = (windows.first_ms() - 1).div_euclid(interval_ms) + 1;
         let last = windows.ends.last_ms().div_euclid(interval_ms);
         let Ok(count @ 1..) = usize::try_from(last - first + 1) else {
