@@ -172,6 +172,7 @@ impl Evaluator<'_> {
         Ok(())
     }
 
+    /// Counts the series that have each value. The value becomes the label that `label` names.
     fn count_values(
         &self,
         aggregation: &AggregateExpr,
@@ -184,6 +185,8 @@ impl Evaluator<'_> {
             return Err(QueryError::Invalid(format!("invalid label name {label:?}")));
         }
 
+        // `without (label)` removes the new label again, so all values of a group are counted
+        // together.
         let modifier = aggregation.modifier.as_ref();
         let is_omitted = matches!(modifier, Some(LabelModifier::Exclude(names)) if names.labels.iter().any(|item| item == label));
         let mut groups = Groups::default();

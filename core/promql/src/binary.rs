@@ -241,29 +241,33 @@ impl Evaluator<'_> {
         Ok(groups)
     }
 
+    /// Applies an arithmetic or comparison operator to the series of two vectors that match.
     fn match_vectors(&self, binary: &BinaryExpr, steps: Steps) -> Result<Vec<Row>, QueryError> {
         let operator = BinaryOperator::from_expr(binary)?;
         let left = self.collect_rows(&binary.lhs, steps)?;
         let right = self.collect_rows(&binary.rhs, steps)?;
 
+        // Each series of the "many" side is paired with one of the other side. `group_right` swaps
+        // them.
         let cardinality = binary.modifier.as_ref().map(|modifier| &modifier.card);
         let included = cardinality
             .and_then(|item| item.labels())
             .map(|item| &item.labels[..]);
         let is_swapped = matches!(cardinality, Some(VectorMatchCardinality::OneToMany(_)));
-        let (many_side, one_side, side) = if is_swapped {
+        let (many_side, one_side, one_side_name) = if is_swapped {
             (right, left, "left")
         } else {
             (left, right, "right")
         };
 
-        let one_side = self.group_unique_side(binary, one_side, &many_side, side)?;
-        let mut matched = Groups::default();
+        let one_side = self.group_unique_side(binary, one_side, &many_side, one_side_name)?;
+        let mut used_steps = Groups::default();
         let mut results = Vec::new();
         for row in &many_side {
             let signature = match_signature(&row.labels, binary);
             for other in one_side.get(&signature).into_iter().flatten() {
                 self.check_cancelled()?;
+                // Keep the steps at which both series have a value.
                 let paired = Row {
                     labels: result_labels(binary, &row.labels, &other.labels, included),
                     drops_name: row.drops_name || binary.return_bool(),
@@ -274,11 +278,12 @@ impl Evaluator<'_> {
                     continue;
                 }
 
+                // At any step, a result may come from only one pair.
                 let (key, error) = match included {
                     Some(_) => (&paired.labels, QueryError::AmbiguousGrouping),
                     None => (&signature, QueryError::ImplicitManyToOne),
                 };
-                if self.mark_steps(&mut matched, key.clone(), &paired)? {
+                if self.mark_steps(&mut used_steps, key.clone(), &paired)? {
                     return Err(error);
                 }
 

@@ -206,6 +206,7 @@ pub(crate) fn resolve_durations(
                 .ends_with(|character| is_word_character(character) || ")]}".contains(character));
         }
 
+        // A duration can start only after `offset`, `[` or the colon of a subquery.
         let mut calculator = DurationCalculator {
             rest,
             timing: timing.unwrap_or_default(),

@@ -129,6 +129,7 @@ impl Evaluator<'_> {
             .collect();
         let scalar = |expr| self.eval_scalar(expr, steps);
 
+        // Applies `change` to each value of a vector. It also receives the number of the step.
         let mut map = |expr, change: &dyn Fn(usize, f64) -> Option<f64>| {
             self.eval_vector(expr, steps, &mut |row| sink(row.map(change).without_name()))
         };
@@ -136,6 +137,7 @@ impl Evaluator<'_> {
 
         match (name, elementwise_function(name), &arguments[..]) {
             (_, Some(function), [vector]) => map(vector, &|_, value| Some(function(value))),
+            // Without an argument, functions such as `hour()` apply to the time of each step.
             (_, Some(function), []) => sink(Row::new(
                 Labels::default(),
                 step_times_in_seconds(steps).map(function).map(Some),
@@ -171,6 +173,7 @@ impl Evaluator<'_> {
                     clamp_value(value, f64::NEG_INFINITY, max[step])
                 })
             }
+            // Only the samples of a plain selector keep their own times.
             ("timestamp", _, [Expr::VectorSelector(selector)]) => {
                 let sink = &mut |row: Row| sink(row.without_name());
                 self.eval_selector(selector, steps, |item| item.time_ms as f64 / 1000.0, sink)
@@ -285,6 +288,7 @@ impl Evaluator<'_> {
         };
 
         check_label_name(destination, "destination", name)?;
+        // `template` is the replacement of `label_replace`, or the separator of `label_join`.
         let replacement = if let ("label_replace", [source, pattern]) = (name, sources) {
             let reason = || format!("invalid regular expression in label_replace(): {pattern}");
             Some((

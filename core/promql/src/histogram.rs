@@ -128,6 +128,7 @@ impl Evaluator<'_> {
             self.annotate(Annotation::for_quantiles(quantiles));
         }
 
+        // The series that differ only in `le` are the buckets of one histogram.
         let mut histograms = Groups::default();
         for Row { labels, values, .. } in self.collect_rows(vector, steps)? {
             let text = labels.get(UPPER_BOUND_LABEL);
@@ -146,16 +147,17 @@ impl Evaluator<'_> {
         let mut buckets = Vec::new();
         for (labels, mut series) in histograms.into_values() {
             series.sort_by(|left, right| left.0.total_cmp(&right.0));
-            let mut was_forced = false;
+            let mut was_made_monotonic = false;
             let value = |step: usize| {
                 fill_buckets_at(&series, step, &mut buckets);
+                // Without a bucket for +Inf, the total is unknown.
                 let is_complete = buckets.last()?.upper_bound == f64::INFINITY;
                 Some(match &scalars[..] {
                     [quantiles] => out_of_range_result(quantiles[step]).unwrap_or_else(|| {
                         if !is_complete {
                             return f64::NAN;
                         }
-                        was_forced |= make_monotonic(&mut buckets);
+                        was_made_monotonic |= make_monotonic(&mut buckets);
                         bucket_quantile(quantiles[step], &buckets)
                     }),
                     [lower, upper] if is_complete => {
@@ -166,7 +168,7 @@ impl Evaluator<'_> {
             };
 
             let row = Row::new(labels, (0..steps.count).map(value));
-            if was_forced {
+            if was_made_monotonic {
                 let message = "input to histogram_quantile needed to be fixed for monotonicity";
                 self.annotate(Annotation::info(&with_metric_name(message, &row.labels)));
             }

@@ -148,7 +148,8 @@ fn parse_range(text: &str) -> ((i64, i64, i64), &str) {
     (times, words.get(6).unwrap_or(&""))
 }
 
-/// Compares the outcome of an `run_eval` with the lines that follow it.
+/// Compares the outcome of an `eval` command with the lines that follow it. `times` are the start,
+/// the end and the step of the query.
 fn check_outcome(
     outcome: Result<QueryOutcome, QueryError>,
     lines: &[&str],
@@ -160,6 +161,7 @@ fn check_outcome(
         .collect();
     let expected = |kind: &str| expectations.iter().find_map(|item| item.strip_prefix(kind));
 
+    // An expected failure must have the expected message, if the script gives one.
     let QueryOutcome { value, annotations } = match (outcome, expected("fail")) {
         (Ok(outcome), None) => outcome,
         // The parser library words its own errors.
@@ -195,6 +197,7 @@ fn check_outcome(
         times = parse_range(text).0;
     }
 
+    // The remaining lines are the expected series.
     let mut rows = lines.iter().filter(|line| !line.starts_with("expect "));
     let is_right = match &value {
         Value::String(text) => {
@@ -203,20 +206,20 @@ fn check_outcome(
         Value::Scalar(value) => rows
             .next()
             .is_some_and(|item| is_close(item.parse().expect(item), *value)),
-        Value::Vector(found) | Value::Matrix(found) => {
+        Value::Vector(actual) | Value::Matrix(actual) => {
             let parse = |line: &&str| {
                 let (labels, values) = split_series(line);
                 let samples = expand_samples(values, times.0, times.2);
                 Series { labels, samples }
             };
-            let mut found = found.clone();
-            let mut wanted = Vec::from_iter(rows.map(parse));
-            wanted.retain(|series| !series.samples.is_empty());
+            let mut actual = actual.clone();
+            let mut expected_series = Vec::from_iter(rows.map(parse));
+            expected_series.retain(|series| !series.samples.is_empty());
             if expected("ordered").is_none() {
-                found.sort_by_key(|series| series.labels.clone());
-                wanted.sort_by_key(|series| series.labels.clone());
+                actual.sort_by_key(|series| series.labels.clone());
+                expected_series.sort_by_key(|series| series.labels.clone());
             }
-            series_match(&found, &wanted)
+            series_match(&actual, &expected_series)
         }
     };
 
@@ -227,7 +230,7 @@ fn check_outcome(
     }
 }
 
-/// Runs an `run_eval`. Returns `None` if it needs a feature that is out of scope.
+/// Runs an `eval` command. Returns `None` if it needs a feature that is out of scope.
 fn run_eval(memory: &MemoryStorage, command: &str, lines: &[&str]) -> Option<Result<(), String>> {
     let options = Options::default();
     let (times, text) = match command.strip_prefix("instant at ") {
@@ -290,6 +293,7 @@ struct ScriptReport {
     failures: Vec<String>,
 }
 
+/// Runs the `load`, `clear` and `eval` commands of a script in the format of Prometheus' tests.
 fn run_script(script: &str) -> ScriptReport {
     let mut memory = MemoryStorage::default();
     let mut report = ScriptReport::default();

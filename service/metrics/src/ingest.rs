@@ -91,6 +91,7 @@ impl Metrics {
         source: &'static str,
         mut batch: Batch,
     ) -> Result<Drops, SamplesError> {
+        // The descriptions of metrics are kept only in memory.
         for description in batch.take_metadata() {
             let mut metadata = self.metadata.lock();
             if metadata.len() < METADATA_MAX || metadata.contains_key(&description.name) {
@@ -99,6 +100,7 @@ impl Metrics {
         }
 
         let samples = batch.sample_count() as u64 + batch.drops.total();
+        // The total of a series of deltas is kept by one node, which may be another one.
         let result = if batch.has_deltas() {
             self.store_at_owners(batch).await
         } else {

@@ -36,6 +36,7 @@ async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
         204
     );
 
+    // Every node returns the same merged series.
     for node in &nodes {
         assert_eq!(
             node.query_values("count_over_time(spread[5m])").await,
@@ -60,6 +61,7 @@ async fn queries_merge_all_nodes_and_warn_about_a_missing_node() {
         );
     }
 
+    // Without a node, each route returns what remains, with a warning.
     network.0.lock().remove("c");
     assert_eq!(nodes[0].query_values("spread").await, [2.0]);
 

@@ -32,6 +32,7 @@ pub fn now_ms() -> i64 {
 }
 
 impl TestNetwork {
+    /// Starts a node of the cluster `node_names`. `adjust` can change its options.
     pub async fn start_node(
         &self,
         name: &str,

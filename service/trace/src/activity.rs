@@ -107,6 +107,7 @@ pub(crate) struct SenderStatistics {
 }
 
 impl SenderStatistics {
+    /// Counts the recent calls among the spans of one resource, and notes the traces that failed.
     pub(crate) fn new(resource: &Resource, spans: &[CallSpan<'_>]) -> Self {
         let is_diwan_library = resource.attributes.iter().any(|attribute| {
             let value = attribute.value();
@@ -131,6 +132,8 @@ impl SenderStatistics {
                 anomalies::FUTURE_SPANS.add(1);
             }
 
+            // Diwan's library asks for its failed traces to be kept. For other senders, the node
+            // does that.
             if span.is_error && !is_diwan_library {
                 statistics.failed.push(*span.trace);
             }

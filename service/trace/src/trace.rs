@@ -26,6 +26,7 @@ pub struct TraceNode {
 /// cycle is broken at its oldest span.
 pub fn arrange_as_tree(mut entries: Vec<SpanEntry>) -> Vec<TraceNode> {
     infer_missing_start_times(&mut entries);
+    // Of two spans that start together, the client's is first.
     entries.sort_by(|a, b| {
         let key = |entry: &SpanEntry| {
             (

@@ -51,6 +51,7 @@ pub async fn request_json(
 #[tokio::test]
 async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
     let (observe, _directory) = open_service();
+    // Zipkin: the client and the server report one call with the same span ID.
     let call = |service: &str, kind: &str, duration: u32| {
         json!({ "traceId": "00000000000000000000000000000abc", "id": "2", "kind": kind, "name": "pay",
         "timestamp": 1_700_000_000_000_000_u64, "duration": duration, "localEndpoint": { "serviceName": service } })
@@ -65,6 +66,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
     .await;
     assert_eq!(status, StatusCode::ACCEPTED);
 
+    // OTLP: a child span of the server, and a span without an ID, which is rejected.
     let span = |id: &str| {
         json!({ "traceId": "00000000000000000000000000000abc", "spanId": id, "parentSpanId": "0000000000000002", "name": "book",
         "kind": 1, "startTimeUnixNano": "1700000000000100000", "endTimeUnixNano": "1700000000000200000",
@@ -85,6 +87,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
         (StatusCode::OK, &json!("1"))
     );
 
+    // Jaeger's first API returns the three spans as a chain.
     let jaeger = observe.jaeger_routes();
     let get = async |path: &str| request_json(&jaeger, "GET", path, "").await;
     assert_eq!(
@@ -120,6 +123,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
         json!([{ "parent": "shop", "child": "bank", "callCount": 1 }])
     );
 
+    // Jaeger's third API accepts both spellings of its parameters.
     let times = "query.start_time_min=2023-01-01T00:00:00Z&query.startTimeMax=2024-01-01T00:00:00Z";
     let (_, summaries) = get(&format!(
         "/api/v3/trace-summaries?{times}&query.serviceName=shop"
@@ -169,6 +173,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
     let request = diwan_wire_otlp::read_json(v3["result"].to_string().as_bytes()).unwrap();
     assert_eq!(request.resource_spans.len(), 3);
 
+    // Invalid queries and malformed spans get the status that Jaeger or the protocol prescribes.
     for (path, status) in [
         ("/api/traces", 400),
         ("/api/traces?service=a&minDuration=5", 400),

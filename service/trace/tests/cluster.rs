@@ -108,6 +108,7 @@ async fn any_node_serves_queries_for_the_whole_cluster() {
         assert_eq!(services["data"], serde_json::json!(["bank", "shop"]));
     }
 
+    // Without a node, the results name the gap.
     live_nodes.lock().remove(&1);
     let response = send_request(&nodes[0].admin_routes(), "GET", "/observe/v1/traces", "").await;
     let reason = response.headers()[GAPS_HEADER].to_str().unwrap();
@@ -351,6 +352,8 @@ fn generate_trace(
     trace
 }
 
+/// Runs four applications and two nodes with crashes and lost responses, and then without faults.
+/// Afterwards every span is accounted for, and exactly the failed traces are stored whole.
 async fn run_simulation(seed: u64) {
     let directory = tempfile::tempdir().unwrap();
     let live_nodes = LiveNodes::default();
@@ -385,6 +388,7 @@ async fn run_simulation(seed: u64) {
             live_nodes.lock().remove(&crashed);
         }
 
+        // Live nodes exchange the IDs of kept traces, and dead ones may restart.
         for (number, positions) in positions.iter_mut().enumerate() {
             let node = live_nodes.lock().get(&number).cloned();
             match node {
@@ -405,6 +409,7 @@ async fn run_simulation(seed: u64) {
         }
     }
 
+    // Each span that has ended was sent or counted as dropped.
     for (number, application) in applications.iter().enumerate() {
         let counts = application.keeper.counts();
         let dropped = counts.unremarkable + counts.overflow + counts.unsent;

@@ -262,6 +262,8 @@ impl<'a> Chunk<'a> {
             let mut scale = model.scale;
             let mut is_escaped = false;
             let (mut integer, order) = model.next_integer();
+            // After an exact prediction, a set bit says that this sample is as predicted too.
+            // Otherwise the errors of the time and of the value follow.
             if !(model.is_steady && bits.take_bits(1) == 1) {
                 time_ms = time_ms.wrapping_add(
                     match bits.take_code(model.time_cost.code_order(), ESCAPE_ZEROS) {

@@ -36,6 +36,7 @@ pub(crate) struct StoreFiles {
     pub(crate) corrupt: u64,
 }
 
+/// Lists the blocks and logs, and removes what an interrupted write or merge has left behind.
 pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
     diwan_core_directories::create_durably(directory)?;
     diwan_storage_spool::record_losses(directory);
@@ -44,6 +45,7 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
     let mut blocks = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
+        // A name has the number of a head or a range of them, as in `7.wal` or `3-6.block`.
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let (numbers, kind) = name.split_once('.').unwrap_or_default();
         let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
@@ -77,6 +79,7 @@ pub(crate) fn recover_files(directory: &Path) -> io::Result<StoreFiles> {
         }
     }
 
+    // A log is obsolete once its head is in a block.
     let is_in_block = |head: &mut u64| {
         listing
             .blocks

@@ -334,6 +334,7 @@ impl Store {
             }
         };
 
+        // With matchers, the series must be read. Without them, the indexes have the result.
         if !selection.matchers.is_empty() {
             let mut series = self.select(selection);
             while let Some(key) = series.key() {

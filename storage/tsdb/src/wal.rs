@@ -68,6 +68,7 @@ impl RecordBuilder {
     }
 }
 
+/// Replays one record. Returns `None` if it is malformed.
 fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
     let mut id = 0_i64;
     let mut time_ms = record.read_signed()?;
@@ -75,6 +76,8 @@ fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
     head.appended_ms = time_ms;
 
     while !record.is_empty() {
+        // The lowest two bits of a tag are the kind of the entry. The rest is the change of the
+        // series' ID.
         let tag = record.read_signed()?;
         id = id.checked_add(tag >> 2)?;
         let index = usize::try_from(id).ok()?;
@@ -95,6 +98,7 @@ fn apply_record(mut record: Decoder<'_>, head: &mut Head) -> Option<()> {
             value: record.read_float()?,
         };
 
+        // The samples of a series whose definition was lost are skipped.
         let is_known = head
             .series
             .get(index)

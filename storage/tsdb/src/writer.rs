@@ -165,6 +165,8 @@ impl SampleWriter {
         let wal_bytes_max = WAL_BYTES_MAX
             .min(options.bytes_max / 8)
             .min(options.head_bytes_max as u64);
+        // After a failed write, appends continue in a new log. Rotation waits for the previous
+        // block, so that at most two heads are in memory.
         let has_failed = self
             .failure
             .as_ref()
@@ -195,6 +197,8 @@ impl SampleWriter {
         }
     }
 
+    /// Adds the samples of several requests to the head, and writes them with one record and one
+    /// sync.
     fn append_group(&mut self, appends: &mut [AppendRequest]) -> io::Result<()> {
         let now_ms = appends[0].now_ms;
         self.prepare_for_append(now_ms)?;

@@ -183,6 +183,8 @@ fn labels_as_bytes<'a>(labels: &'a Labels<'_>) -> Vec<(&'a [u8], &'a [u8])> {
         .collect()
 }
 
+/// Reads a line such as `name{label="value"} 1 TIME # {trace_id="a"} 0.5`, and adds it to the
+/// batch.
 fn read_series<'a>(
     mut line: LineCursor<'a>,
     scrape: Scrape<'a>,
@@ -206,6 +208,7 @@ fn read_series<'a>(
         sample.time_ms = scrape.time_ms;
     }
 
+    // Add the labels of the target.
     for (name, value) in scrape.labels {
         if let Some(index) = labels.iter().position(|(label_name, _)| label_name == name) {
             if scrape.prefers_exposed_labels {

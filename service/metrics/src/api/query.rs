@@ -79,6 +79,8 @@ fn evaluation_times(
 }
 
 impl Metrics {
+    /// Evaluates a request to `query` or `query_range`. The result keeps its memory until it is
+    /// sent.
     pub(super) async fn evaluate_request(
         &self,
         parameters: Parameters,
@@ -98,6 +100,7 @@ impl Metrics {
             TelemetryWork::Query,
             timeout,
             move |context| {
+                // Parsing a long query takes time, so it also runs on the blocking thread.
                 let query = parameters.parse_query();
                 let query = query.map_err(|error| QueryError::Invalid(error.message))?;
                 let mut outcome = context.evaluate(&query, times)?;

@@ -47,6 +47,7 @@ fn content_type(headers: &HeaderMap) -> &str {
     kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default()
 }
 
+/// Stores a request of remote write 1.0 or 2.0, and reports how much of it was written.
 pub(super) async fn handle_remote_write(
     State(metrics): State<Metrics>,
     headers: HeaderMap,
@@ -65,6 +66,7 @@ pub(super) async fn handle_remote_write(
         }
     };
 
+    // The protocol prescribes Snappy, so a sender may omit the header.
     let encoding = Some(content_encoding(&headers))
         .filter(|encoding| !encoding.is_empty())
         .unwrap_or("snappy")

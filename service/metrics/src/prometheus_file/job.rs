@@ -137,6 +137,7 @@ fn read_parameters(fields: &ObjectFields<'_>) -> ParseResult<BTreeMap<String, Ve
 }
 
 impl FileReader {
+    /// Reads one entry of `scrape_configs`.
     pub(super) fn read_job(
         &mut self,
         node: &Node,

@@ -168,6 +168,7 @@ fn read_action(fields: &ObjectFields<'_>) -> ParseResult<Action> {
     })
 }
 
+/// Reads a rule, and checks that it has the fields that its action needs.
 fn read_rule(fields: &ObjectFields<'_>) -> ParseResult<RelabelRule> {
     // A key without a value is an empty string here, and not the default.
     let get_text = |key| {

@@ -19,7 +19,7 @@ fn rejection_response(status: StatusCode, message: &str) -> Response {
     ErrorResponse::new(status, message).into_response()
 }
 
-/// Returns all routes of the port.
+/// Returns all routes of the port. Writes need the shared token and queries a login, if configured.
 pub(super) fn guarded_routes(
     metrics: &Metrics,
     settings: &Config,

@@ -4,6 +4,7 @@ use diwan_core_metrics::Readings;
 
 use crate::Metrics;
 
+/// Adds the metrics of the store, its sources, its queries, the rules and remote write.
 pub(super) async fn collect_readings(metrics: &Metrics, readings: &Readings) {
     let reader = metrics.clone();
     let Ok(status) = tokio::task::spawn_blocking(move || reader.status()).await else {

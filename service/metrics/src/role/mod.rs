@@ -78,6 +78,7 @@ impl Role for Config {
 }
 
 impl Config {
+    /// Opens the store, starts the rules and the scrapes, and serves Prometheus' API.
     async fn start(self, node: Node, log: UnopenedLog) -> Result<Metrics, RoleError> {
         let directory = node.data.join("metrics");
         let description = format!("metrics store in {}", directory.display());
@@ -97,9 +98,11 @@ impl Config {
             async move { peer_handler.handle_peer(&request).await }
         });
 
+        // The other roles store their samples and send their alarms through these.
         let _ = node.metrics.service.set(Arc::new(metrics.clone()));
-        let scrape = self.scrape_options()?;
         let _ = node.metrics.notifier.set(Arc::new(metrics.clone()));
+
+        let scrape = self.scrape_options()?;
         let intervals = RuleIntervals {
             evaluation_ms: self.evaluation_interval_ms as i64,
             probe: scrape.interval,

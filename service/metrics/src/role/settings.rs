@@ -145,6 +145,7 @@ impl Config {
         proxy.map_err(|reason| ConfigError(format!("metrics.chat_proxy: {reason}")))
     }
 
+    /// Returns the options of the service, whose store is in `directory`.
     pub(super) fn options(&self, directory: PathBuf) -> Result<Options, ConfigError> {
         let headers = secrets::read_optional_secret_text(
             "metrics.remote_headers_file",
@@ -192,6 +193,7 @@ impl Config {
         })
     }
 
+    /// Returns the targets that the settings select, with the headers from their files.
     pub(super) fn scrape_options(&self) -> Result<ScrapeOptions, ConfigError> {
         let headers = secrets::read_optional_secret_text(
             "metrics.scrape_headers_file",
@@ -203,6 +205,7 @@ impl Config {
             registry_key,
             self.scrape_registry_headers_file.as_deref(),
         )?;
+        // The headers are checked now, although their URLs are known only when instances register.
         Endpoint::parse("localhost", &registry_headers)
             .map_err(|reason| ConfigError(format!("{registry_key}: {reason}")))?;
 

@@ -80,6 +80,8 @@ pub(super) fn is_builtin(name: &str) -> bool {
 }
 
 impl RuleCatalog {
+    /// Parses the stored files and the built-in one. A file that cannot be parsed becomes a
+    /// warning.
     pub(super) fn new(
         revision: u64,
         files: &BTreeMap<String, StoredFile>,

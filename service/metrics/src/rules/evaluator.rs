@@ -15,7 +15,7 @@ use super::alerting::{EvaluationScope, TrackedAlerts, instantiate_alerts};
 use super::catalog::{ActiveGroup, RuleCatalog};
 use super::file::Rule;
 use super::leader::Leader;
-use super::state::{Alert, Alerts, Rejection, StringPairs, fingerprint};
+use super::state::{Alert, Alerts, Rejection, fingerprint};
 use super::template::{TemplateEnvironment, TemplateError, VectorElement};
 use crate::evaluate::{EvaluationTimes, QueryContext};
 use crate::service::now_ms;
@@ -105,6 +105,27 @@ fn evaluate_as_vector(
     }
 }
 
+/// Returns the samples of a recording rule: those of its result, with the rule's name and labels.
+fn recorded_samples(
+    rule: &Rule,
+    elements: Vec<VectorElement>,
+    time_ms: i64,
+) -> Result<Batch, RuleError> {
+    let mut batch = Batch::default();
+    for VectorElement { mut labels, value } in elements {
+        labels.set(METRIC_NAME, &*rule.name);
+        rule.labels
+            .iter()
+            .for_each(|(name, value)| labels.set(&**name, &**value));
+        batch.start(&mut Vec::from_iter(labels.iter()));
+        batch.push(Sample { time_ms, value });
+        batch
+            .check_size()
+            .map_err(|error| RuleError::Store(error.to_string()))?;
+    }
+    Ok(batch)
+}
+
 /// Runs the query of a rule, and applies the rule's labels and templates to the result.
 fn evaluate_rule_query(
     context: &QueryContext<'_>,
@@ -112,42 +133,18 @@ fn evaluate_rule_query(
     time_ms: i64,
     group_limit: usize,
 ) -> Result<RuleOutput, RuleError> {
-    let effective_limit = |limit_for_kind: usize| {
-        if group_limit == 0 {
-            limit_for_kind
-        } else {
-            limit_for_kind.min(group_limit)
-        }
+    let limit = match (group_limit, &rule.alerting) {
+        (0, Some(_)) => ALERTS_PER_RULE_MAX,
+        (0, None) => SERIES_PER_RULE_MAX,
+        (limit, Some(_)) => limit.min(ALERTS_PER_RULE_MAX),
+        (limit, None) => limit.min(SERIES_PER_RULE_MAX),
     };
+    let elements = evaluate_as_vector(context, &rule.query, time_ms, limit)?;
 
     let Some(alerting) = &rule.alerting else {
-        let mut batch = Batch::default();
-        for VectorElement { mut labels, value } in evaluate_as_vector(
-            context,
-            &rule.query,
-            time_ms,
-            effective_limit(SERIES_PER_RULE_MAX),
-        )? {
-            labels.set(METRIC_NAME, &*rule.name);
-            rule.labels
-                .iter()
-                .for_each(|(name, value)| labels.set(&**name, &**value));
-            batch.start(&mut Vec::from_iter(labels.iter()));
-            batch.push(Sample { time_ms, value });
-            batch
-                .check_size()
-                .map_err(|error| RuleError::Store(error.to_string()))?;
-        }
-
+        let batch = recorded_samples(rule, elements, time_ms)?;
         return Ok(RuleOutput::Samples(Box::new(batch)));
     };
-
-    let elements = evaluate_as_vector(
-        context,
-        &rule.query,
-        time_ms,
-        effective_limit(ALERTS_PER_RULE_MAX),
-    )?;
 
     // Most templates send the same query for every alert.
     let last_query = RefCell::new(None::<(String, Vec<VectorElement>)>);
@@ -218,10 +215,8 @@ impl Leader {
             .interval_ms
             .unwrap_or_else(|| self.intervals.evaluation_ms_for(&self.host));
         // The times depend only on the group, so they stay regular when the leader changes.
-        let offset_ms = (fingerprint(&StringPairs::from([(
-            group.file.clone(),
-            group.group.name.clone(),
-        )])) % interval_ms as u64) as i64;
+        let group_id = fingerprint(&[(group.file.clone(), group.group.name.clone())].into());
+        let offset_ms = (group_id % interval_ms as u64) as i64;
 
         let counters = &self.metrics.rules.counters;
         let mut time_ms = 0;
@@ -294,6 +289,7 @@ impl Leader {
         index: usize,
         key: &str,
     ) -> Result<(), RuleError> {
+        // The query skips the nodes that earlier rules have found missing, and adds to them.
         let group = round.group.clone();
         let missing_nodes = round.missing_nodes.clone();
         let query_ms = round.time_ms - group.group.query_offset_ms;
@@ -324,8 +320,9 @@ impl Leader {
             .lock()
             .get(key)
             .map(|last| (last.tracked.clone(), last.series.clone()));
-        let (mut tracked, mut previous) = last_evaluation.unwrap_or_default();
+        let (mut tracked, mut previous_keys) = last_evaluation.unwrap_or_default();
 
+        // An alerting rule writes its changes to the log, and its samples are those of `ALERTS`.
         let mut batch = match (output?, &round.group.group.rules[index].alerting) {
             (RuleOutput::Alerts(alerts), Some(alerting)) => {
                 let logged = self
@@ -349,32 +346,34 @@ impl Leader {
                 )
                 .await?;
                 // The log also has the alerts for which an earlier leader has written samples.
-                Arc::make_mut(&mut previous).extend(series_keys(&alert_samples(&logged, query_ms)));
+                Arc::make_mut(&mut previous_keys)
+                    .extend(series_keys(&alert_samples(&logged, query_ms)));
                 alert_samples(&tracked.alerts, query_ms)
             }
             (RuleOutput::Samples(batch), _) => {
                 // A series may be absent only because its samples are on a missing node.
                 if !round.missing_nodes.is_empty() {
-                    previous = Arc::default();
+                    previous_keys = Arc::default();
                 }
                 *batch
             }
             (RuleOutput::Alerts(_), None) => Batch::default(),
         };
 
-        let current = series_keys(&batch);
+        let current_keys = series_keys(&batch);
 
         // Each series has one sample, so fewer keys than samples means that two series have the
         // same labels.
-        if current.len() < batch.sample_count() {
+        if current_keys.len() < batch.sample_count() {
             return Err(RuleError::Duplicate);
         }
 
-        mark_stale(&previous, &current, query_ms, &mut batch);
+        // The series of the previous evaluation that the rule no longer produces end now.
+        mark_stale(&previous_keys, &current_keys, query_ms, &mut batch);
         {
             let mut rules = self.rules.lock();
             let last_evaluation = rules.entry(key.to_owned()).or_default();
-            (last_evaluation.tracked, last_evaluation.series) = (tracked, Arc::new(current));
+            (last_evaluation.tracked, last_evaluation.series) = (tracked, Arc::new(current_keys));
         }
 
         self.store_samples(batch).await

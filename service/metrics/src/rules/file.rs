@@ -119,6 +119,7 @@ struct FileBudget {
     bytes: usize,
 }
 
+/// Parses a recording or alerting rule, and charges it to the limits of its file.
 fn parse_rule(
     node: &Node,
     group_labels: &BTreeMap<&str, &Entry>,
@@ -154,6 +155,7 @@ fn parse_rule(
     let annotations = fields.get_pairs("annotations")?;
     labels.extend(fields.get_pairs("labels")?);
 
+    // Aliases and group labels repeat their text in each rule, so the size of the file is no bound.
     let strings = labels.values().chain(annotations.values()).chain([&expr]);
     let bytes = strings
         .map(|entry| Ok(entry.key.len() + scalar_text(entry)?.len()))
@@ -197,6 +199,7 @@ fn parse_rule(
     })
 }
 
+/// Parses a group with its rules, which inherit its labels.
 fn parse_group(node: &Node, budget: &mut FileBudget) -> ParseResult<ParsedGroup> {
     let keys = [
         "name",

@@ -54,6 +54,7 @@ pub(super) async fn list_rule_summaries(
         }));
     }
 
+    // A disabled built-in rule is in no group.
     summaries.extend(report.disabled.into_iter().map(|name| RuleSummary {
         file: BUILTIN.to_owned(),
         state: RuleState::Disabled,

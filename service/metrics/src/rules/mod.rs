@@ -163,6 +163,7 @@ impl UnopenedLog {
         let Self(state, mut signals) = self;
         node.until_member(LOG_NAME).await;
 
+        // The loop below reads each signal of the log first, and then passes it on to the host.
         let (forward, forwarded) = mpsc::unbounded_channel::<Signal<RulesLedger>>();
         let options = Options {
             state,
@@ -181,13 +182,15 @@ impl UnopenedLog {
             context,
         });
 
+        // The other nodes ask the leader for the state of the rules and receivers.
         let report_source = metrics.clone();
         node.serve_nodes(REPORT_CLASS, move |_| {
             report::serve_report(report_source.clone())
         });
 
-        let mut followers = JoinSet::new();
-        followers.spawn(prometheus_file::follow_file(metrics.clone(), host.clone()));
+        // The set stops this task when the log closes.
+        let mut file_task = JoinSet::new();
+        file_task.spawn(prometheus_file::follow_file(metrics.clone(), host.clone()));
 
         // Dropping the set stops all work of a leadership.
         let mut leader_tasks = JoinSet::new();

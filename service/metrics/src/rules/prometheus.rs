@@ -128,6 +128,7 @@ impl Metrics {
         };
 
         let selectors = parameters.selectors()?;
+        // A list parameter that is absent accepts every value.
         let is_listed = |name, value: &str| {
             parameters.get_all(name).next().is_none()
                 || parameters.get_all(name).any(|it| it == value)

@@ -24,6 +24,8 @@ pub(super) fn format_timestamp(time_ms: Option<i64>) -> String {
     time.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |it| it.to_string())
 }
 
+/// Describes a rule. Its alerts come from the log, with the latest values if this node is the
+/// leader.
 fn rule_status(
     rule: &Rule,
     logged: Option<&Alerts>,
@@ -102,6 +104,8 @@ impl Metrics {
         Ok(self.local_report(member).await)
     }
 
+    /// Builds the report from this node's copy of the log. Only the leader can add the results of
+    /// the evaluations and deliveries.
     async fn local_report(
         &self,
         LogMembership {

@@ -254,6 +254,8 @@ fn check_limit(count: usize, limit: usize, description: &str) -> Result<(), Reje
 }
 
 impl RulesLedger {
+    /// Ends, adds and updates the alerts of one rule. Beyond the limit on alerts, it changes
+    /// nothing.
     fn apply_transition(
         &mut self,
         Transition {
@@ -285,6 +287,7 @@ impl RulesLedger {
         for (id, alert) in changed {
             let previous = alerts.insert(id, alert.clone());
             let was_firing = previous.is_some_and(|previous| previous.fired_ms.is_some());
+            // Only version 1 of the log sends alerts through the queue.
             if alert.fired_ms.is_some() && !was_firing && !self.is_upgraded {
                 self.queue.push_back(Notification::new(alert, None));
             }
@@ -355,6 +358,7 @@ impl RulesLedger {
         Ok(())
     }
 
+    /// Applies a command that the leader of `epoch` has written.
     fn apply_command(&mut self, epoch: u64, command: Command) -> Result<(), Rejection> {
         if command.needs_upgrade() && !self.is_upgraded {
             return Err(Rejection::NeedsUpgrade);
@@ -396,6 +400,7 @@ impl RulesLedger {
             }
             Command::PrometheusFile(file) => self.prometheus_file = file,
             Command::Alerts(transition) => {
+                // An earlier leader or an earlier revision of the rules must not change the alerts.
                 if (transition.epoch, transition.revision) != (epoch, self.revision) {
                     return Err(Rejection::Outdated);
                 }

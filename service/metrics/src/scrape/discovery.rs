@@ -120,28 +120,18 @@ impl Discovery {
             .flat_map(|resolved| &resolved.targets.active)
     }
 
+    /// Returns the dropped targets, and the errors of all lookups and targets.
     pub(super) fn report(&self) -> DiscoveryReport {
         let mut report = DiscoveryReport::default();
-        for (
-            name,
-            ResolvedJob {
-                lookups, targets, ..
-            },
-        ) in &self.jobs
-        {
-            let errors = lookups
-                .iter()
-                .flat_map(|state| &state.errors)
-                .chain(&targets.errors);
-            report
-                .errors
-                .extend(errors.map(|error| format!("job {name}: {error}")));
-            report.dropped.extend(
-                targets
-                    .dropped
-                    .iter()
-                    .map(|labels| (name.clone(), labels.clone())),
-            );
+        for (name, resolved) in &self.jobs {
+            let targets = &resolved.targets;
+            let lookup_errors = resolved.lookups.iter().flat_map(|state| &state.errors);
+            for error in lookup_errors.chain(&targets.errors) {
+                report.errors.push(format!("job {name}: {error}"));
+            }
+            for labels in &targets.dropped {
+                report.dropped.push((name.clone(), labels.clone()));
+            }
             report
                 .dropped_counts
                 .insert(name.clone(), targets.dropped_count);

@@ -190,6 +190,7 @@ fn resolve_target(
     }))
 }
 
+/// Relabels each address of a job. Addresses that end with the same labels and URL are one target.
 pub(crate) fn resolve_job<'a>(
     job: &ScrapeJob,
     groups: impl Iterator<Item = &'a TargetGroup>,
@@ -223,6 +224,7 @@ pub(crate) fn resolve_job<'a>(
         result.errors.truncate(EXAMPLES_MAX);
     }
 
+    // As in Prometheus, all targets of a job that exceeds `target_limit` count as down.
     let is_over_limit = job
         .page
         .limits

@@ -86,6 +86,7 @@ async fn read_own_page(local: &LocalMetrics) -> Result<Page, SamplesError> {
     })
 }
 
+/// Requests the page of a target. It is decompressed later, off the node's main thread.
 async fn download_page(
     target: &Target,
     endpoint: &Endpoint,

@@ -24,7 +24,7 @@ use super::loading::{LoadedTrace, memory_error_status, write_json};
 use super::times::parse_duration_ns;
 use super::{IngestProtocol, TraceService};
 use crate::anomalies::CLOCK_SKEW_NS_MAX;
-use crate::store::{NanosecondRange, SpanQuery, TraceId};
+use crate::store::{Condition, NanosecondRange, SpanQuery, TraceId};
 use crate::trace::{TraceNode, kind_name, summarize_trace, value_to_json as plain};
 
 /// Default threshold for a slow call, in nanoseconds.
@@ -252,7 +252,11 @@ fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
             "from_ms" => query.start.min = number()?.saturating_mul(1_000_000),
             "to_ms" => query.start.max = last_ns(number()?),
             "max_duration" => query.duration.max = duration_ns()?,
-            "where" => query.conditions.push(value.parse()?),
+            "where" => query.conditions.push(
+                value
+                    .parse::<Condition>()
+                    .map_err(|error| error.to_string())?,
+            ),
             "offset" | "count" | "ignore_case" => {}
             "limit" => {
                 query.limit = value

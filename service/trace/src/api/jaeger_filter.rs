@@ -25,8 +25,11 @@ const COMPARISONS_MAX: usize = 200;
 pub(super) enum FilterError {
     #[error("malformed parameter query.filter: {0}")]
     Malformed(serde_json::Error),
-    #[error("{0}")]
+    /// Jaeger rejects the filter with any storage.
+    #[error("invalid query filter: {0}")]
     Invalid(String),
+    #[error("this storage backend cannot serve this query filter: {0}")]
+    Unsupported(String),
 }
 
 #[derive(Deserialize)]
@@ -83,12 +86,12 @@ struct List {
     kind: Option<ValueType>,
 }
 
-fn invalid_filter(reason: impl Display) -> String {
-    format!("invalid query filter: {reason}")
+fn invalid_filter(reason: impl Display) -> FilterError {
+    FilterError::Invalid(reason.to_string())
 }
 
-fn unsupported_filter(reason: impl Display) -> String {
-    format!("this storage backend cannot serve this query filter: {reason}")
+fn unsupported_filter(reason: impl Display) -> FilterError {
+    FilterError::Unsupported(reason.to_string())
 }
 
 /// Parses `filter` and adds its conditions to `query`, which must not have conditions of its own
@@ -96,8 +99,7 @@ fn unsupported_filter(reason: impl Display) -> String {
 pub(super) fn parse_filter(filter: &str, query: &mut SpanQuery) -> Result<(), FilterError> {
     let filter: Call = serde_json::from_str(filter).map_err(FilterError::Malformed)?;
     let mut comparisons_left = COMPARISONS_MAX;
-    let predicate =
-        parse_predicate(filter, 1, &mut comparisons_left).map_err(FilterError::Invalid)?;
+    let predicate = parse_predicate(filter, 1, &mut comparisons_left)?;
     add_filter(predicate, query);
     Ok(())
 }
@@ -139,57 +141,73 @@ fn add_filter(filter: SpanFilter, query: &mut SpanQuery) {
     }
 }
 
+/// Converts a call at `depth`, and subtracts its comparisons from `comparisons_left`.
 fn parse_predicate(
     call: Call,
     depth: usize,
     comparisons_left: &mut usize,
-) -> Result<SpanFilter, String> {
-    let Call { op, args } = call;
+) -> Result<SpanFilter, FilterError> {
     if depth > DEPTH_MAX {
         return Err(invalid_filter(format_args!(
             "it nests calls more than {DEPTH_MAX} deep"
         )));
     }
 
-    if let "and" | "or" | "not" = op.as_str() {
-        let count = args.len();
-        match op.as_str() {
-            "not" if count != 1 => return Err(wrong_argument_count(&op, 1, count)),
-            "and" | "or" if count < 2 => {
-                let reason =
-                    format_args!("operator {op:?} takes at least two arguments, got {count}");
-                return Err(invalid_filter(reason));
-            }
-            _ => {}
-        }
+    match call.op.as_str() {
+        "and" | "or" | "not" => parse_logical_call(call, depth, comparisons_left),
+        _ => parse_comparison_call(call, comparisons_left),
+    }
+}
 
-        let mut operands = Vec::new();
-        for arg in args {
-            match arg {
-                Expression::Call(inner) => {
-                    operands.push(parse_predicate(inner, depth + 1, comparisons_left)?)
-                }
-                _ => {
-                    let reason = format_args!("operator {op:?} takes predicates as arguments");
-                    return Err(invalid_filter(reason));
-                }
-            }
+/// Converts `and`, `or` or `not`, whose arguments are predicates.
+fn parse_logical_call(
+    Call { op, args }: Call,
+    depth: usize,
+    comparisons_left: &mut usize,
+) -> Result<SpanFilter, FilterError> {
+    let count = args.len();
+    match op.as_str() {
+        "not" if count != 1 => return Err(wrong_argument_count(&op, 1, count)),
+        "and" | "or" if count < 2 => {
+            let reason = format_args!("operator {op:?} takes at least two arguments, got {count}");
+            return Err(invalid_filter(reason));
         }
-
-        return Ok(match op.as_str() {
-            "and" => SpanFilter::All(operands),
-            "or" => SpanFilter::Any(operands),
-            _ => SpanFilter::Not(Box::new(SpanFilter::All(operands))),
-        });
+        _ => {}
     }
 
+    let mut operands = Vec::new();
+    for arg in args {
+        match arg {
+            Expression::Call(inner) => {
+                operands.push(parse_predicate(inner, depth + 1, comparisons_left)?)
+            }
+            _ => {
+                let reason = format_args!("operator {op:?} takes predicates as arguments");
+                return Err(invalid_filter(reason));
+            }
+        }
+    }
+
+    Ok(match op.as_str() {
+        "and" => SpanFilter::All(operands),
+        "or" => SpanFilter::Any(operands),
+        _ => SpanFilter::Not(Box::new(SpanFilter::All(operands))),
+    })
+}
+
+/// Converts an operator that tests one property of a span. Each element of a list counts as a
+/// comparison.
+fn parse_comparison_call(
+    Call { op, args }: Call,
+    comparisons_left: &mut usize,
+) -> Result<SpanFilter, FilterError> {
     let mut reserve = |count: usize| {
         *comparisons_left = comparisons_left.checked_sub(count).ok_or_else(|| {
             unsupported_filter(format_args!(
                 "it supports at most {COMPARISONS_MAX} comparisons"
             ))
         })?;
-        Ok::<(), String>(())
+        Ok::<(), FilterError>(())
     };
     reserve(1)?;
 
@@ -235,6 +253,7 @@ fn parse_predicate(
                 _ => Err(wrong_argument_count(op, 2, count)),
             }
         }
+        // The remaining arms explain why the call has none of the forms above.
         ("exists", ..) => Err(wrong_argument_count(&op, 1, count)),
         ("regex" | "in" | "not_in", Some(_), Some(_), None) => {
             let expected_kind = if op == "regex" {
@@ -257,7 +276,7 @@ fn parse_predicate(
     }
 }
 
-fn wrong_argument_count(op: &str, expected: usize, count: usize) -> String {
+fn wrong_argument_count(op: &str, expected: usize, count: usize) -> FilterError {
     invalid_filter(format_args!(
         "operator {op:?} takes {expected} argument(s), got {count}"
     ))
@@ -294,7 +313,8 @@ enum SpanProperty {
     Start,
 }
 
-fn parse_reference(operand: Expression, op: &str) -> Result<SpanProperty, String> {
+/// Converts the attribute or field that the operator `op` is applied to.
+fn parse_reference(operand: Expression, op: &str) -> Result<SpanProperty, FilterError> {
     match operand {
         Expression::Attr(Attribute { key, level }) => {
             let level = match level.as_str() {
@@ -340,7 +360,7 @@ fn parse_reference(operand: Expression, op: &str) -> Result<SpanProperty, String
 
 impl SpanProperty {
     /// Returns a filter for spans that have this property. Built-in fields always exist.
-    fn exists_filter(&self) -> Result<SpanFilter, String> {
+    fn exists_filter(&self) -> Result<SpanFilter, FilterError> {
         Ok(match self {
             Self::Attribute(key, level) => {
                 SpanFilter::Attribute(key.clone(), *level, ValueTest::Exists)
@@ -349,7 +369,7 @@ impl SpanProperty {
         })
     }
 
-    fn text_filter(&self, test: ValueTest) -> Result<SpanFilter, String> {
+    fn text_filter(&self, test: ValueTest) -> Result<SpanFilter, FilterError> {
         match self {
             Self::Attribute(key, level) => Ok(SpanFilter::Attribute(key.clone(), *level, test)),
             Self::Field(field) => Ok(SpanFilter::Field(*field, test)),
@@ -360,7 +380,7 @@ impl SpanProperty {
     }
 
     /// Negates `equal`. A span that lacks the property does not match.
-    fn differs_filter(&self, equal: SpanFilter) -> Result<SpanFilter, String> {
+    fn differs_filter(&self, equal: SpanFilter) -> Result<SpanFilter, FilterError> {
         Ok(SpanFilter::All(vec![
             self.exists_filter()?,
             SpanFilter::Not(Box::new(equal)),
@@ -371,7 +391,7 @@ impl SpanProperty {
         &self,
         comparison: Comparison,
         value: Scalar,
-    ) -> Result<SpanFilter, String> {
+    ) -> Result<SpanFilter, FilterError> {
         match comparison {
             Comparison::Unequal => self.differs_filter(self.ordering_filter(
                 Comparison::Equal,
@@ -387,7 +407,7 @@ impl SpanProperty {
         comparison: Comparison,
         value: String,
         kind: Option<ValueType>,
-    ) -> Result<SpanFilter, String> {
+    ) -> Result<SpanFilter, FilterError> {
         let cannot_compare = |reason: String| {
             invalid_filter(format_args!("cannot compare against {value:?}: {reason}"))
         };

@@ -253,6 +253,8 @@ impl TraceService {
         let mut calls = JoinSet::new();
         for name in others {
             let call = nodes.caller.request(&name, request_body.clone());
+            // A node that failed last time also gets a cheap request, whose timeout ends the wait
+            // early.
             let probe = unresponsive()
                 .contains(&name)
                 .then(|| nodes.caller.request(&name, probe()));

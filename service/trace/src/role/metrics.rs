@@ -6,6 +6,7 @@ use diwan_core_metrics::Readings;
 
 use crate::api::{IngestProtocol, TraceService};
 
+/// Adds the metrics of ingestion, of the span store and of forwarding.
 pub(crate) fn collect_readings(observe: &TraceService, readings: &Readings) {
     let counters = observe.store().counters();
     let size = observe.store().size();

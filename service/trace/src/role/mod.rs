@@ -168,6 +168,7 @@ impl Config {
         started.map_err(RoleError::io(format!("buffer in {}", directory.display())))
     }
 
+    /// Opens the span store, serves the five ports, and directs the node's own traces to it.
     async fn start(self, node: Node) -> Result<TraceService, RoleError> {
         let directory = node.data.join("observe");
         let retention = Retention {

@@ -211,6 +211,7 @@ impl<'b> FastDecoder<'b> {
         Some(self.batch)
     }
 
+    /// Adds one OTLP span to the batch. Returns `None` if it needs the general decoder.
     fn decode_span(&mut self, bytes: &'b [u8]) -> Option<()> {
         let (mut trace, mut id, mut parent, mut name): (&[u8], &[u8], &[u8], &[u8]) =
             Default::default();
@@ -229,10 +230,11 @@ impl<'b> FastDecoder<'b> {
             rest: None,
         };
 
-        let first = self.batch.attributes.len();
+        let first_attribute = self.batch.attributes.len();
         let mut has_status = false;
-        let mut has_rest = false;
+        let mut has_uncommon_fields = false;
         let mut truncation_count = 0;
+        // The numbers are those of the fields of OTLP's `Span`.
         for field in Fields(bytes) {
             match field? {
                 (1, Field::Bytes(bytes)) => trace = bytes,
@@ -250,8 +252,11 @@ impl<'b> FastDecoder<'b> {
                 (15, Field::Bytes(bytes)) if !has_status => {
                     has_status = true;
                     for field in Fields(bytes) {
+                        // Field 2 of a status is its message, and field 3 its code.
                         match field? {
-                            (2, Field::Bytes(message)) => has_rest |= !message.is_empty(),
+                            (2, Field::Bytes(message)) => {
+                                has_uncommon_fields |= !message.is_empty()
+                            }
                             (3, Field::Varint(code)) => span.status = code as i32,
                             (2 | 3, _) => return None,
                             _ => {}
@@ -261,19 +266,23 @@ impl<'b> FastDecoder<'b> {
                 (16, Field::Fixed32(flags)) => span.flags = flags,
                 // Trace state, events, links and the sender's counts of dropped items.
                 (3 | 11 | 13, Field::Bytes(_)) | (10 | 12 | 14, Field::Varint(_)) => {
-                    has_rest = true;
+                    has_uncommon_fields = true;
                 }
+                // A known field has an unexpected wire type, or the status is repeated.
                 (1..=16, _) => return None,
                 _ => {}
             }
         }
 
-        let count = self.batch.attributes.len() - first;
-        self.batch.attributes.truncate(first + ATTRIBUTES_MAX);
+        let count = self.batch.attributes.len() - first_attribute;
+        self.batch
+            .attributes
+            .truncate(first_attribute + ATTRIBUTES_MAX);
         let dropped_count =
             (count.saturating_sub(ATTRIBUTES_MAX) + truncation_count as usize) as u32;
 
-        if has_rest || dropped_count > 0 {
+        // Few spans have the other fields, so only those are decoded a second time, in full.
+        if has_uncommon_fields || dropped_count > 0 {
             self.budget.count_message(MessageType::Span, bytes).ok()?;
             let mut full_span = Span::decode(bytes).ok()?;
             // The attributes are already stored in the batch.
@@ -287,6 +296,7 @@ impl<'b> FastDecoder<'b> {
         }
 
         span.name = self.intern_name(name)?;
+        // A span with an invalid ID is rejected alone. The first one gives the reason.
         match invalid_id_reason(trace, id) {
             None => {
                 span.trace = trace.try_into().unwrap_or_default();
@@ -294,11 +304,11 @@ impl<'b> FastDecoder<'b> {
                 // An all-zero parent ID means that there is no parent.
                 let parent = parent.try_into().ok();
                 span.parent = parent.filter(|parent| *parent != SpanId::default());
-                span.attributes = (self.batch.attributes.len() - first) as u32;
+                span.attributes = (self.batch.attributes.len() - first_attribute) as u32;
                 self.batch.spans.push(span);
             }
             Some(reason) => {
-                self.batch.attributes.truncate(first);
+                self.batch.attributes.truncate(first_attribute);
                 let rejections = &mut self.batch.rejections;
                 if rejections.spans == 0 {
                     let name = &self.batch.names[span.name as usize];

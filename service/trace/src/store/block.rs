@@ -203,6 +203,7 @@ impl BlockColumns {
         &self,
         is_wanted: impl Fn(&TraceId) -> bool,
     ) -> Vec<(TraceId, SpanEntry)> {
+        // The block lists each trace once, and its spans refer to it by index.
         let traces: Vec<Option<TraceId>> = self
             .traces
             .chunks_exact(16)
@@ -216,6 +217,7 @@ impl BlockColumns {
         let resources: Vec<Arc<Resource>> = self.resources.iter().cloned().map(Arc::new).collect();
         let scopes: Vec<Arc<InstrumentationScope>> =
             self.scopes.iter().cloned().map(Arc::new).collect();
+        // Events, links and other uncommon fields are stored apart from the columns, by row.
         let rest: HashMap<u32, &Span> = self
             .rest
             .iter()
@@ -370,6 +372,8 @@ impl BlockColumns {
         weights
     }
 
+    /// Returns the summary by which a search skips this block, with each operation's share of its
+    /// size.
     pub(super) fn summarize(&self, received_ms: u64) -> BlockSummary {
         let starts = || self.start_times();
         let weights = self.estimated_span_bytes();

@@ -229,6 +229,8 @@ impl SpanFilter {
         }
     }
 
+    /// Evaluates the filter once for each distinct value in a block, so that a span needs only
+    /// lookups.
     pub(super) fn prepare(&self, columns: &BlockColumns) -> PreparedFilter {
         let prepare_all =
             |filters: &[Self]| filters.iter().map(|one| one.prepare(columns)).collect();
@@ -245,6 +247,7 @@ impl SpanFilter {
                 PreparedFilter::Attribute(Vec::new(), services.collect())
             }
             Self::Field(SpanField::Name, test) => {
+                // Names share their table with all other texts, which need not be tested.
                 let mut is_name = vec![false; columns.texts.len()];
                 for name in &columns.name {
                     if let Some(is_name) = is_name.get_mut(*name as usize) {

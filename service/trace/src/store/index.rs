@@ -147,6 +147,7 @@ impl BlockIndex {
         Ok(index)
     }
 
+    /// Adds a block, and replaces the names of its operations with numbers to save memory.
     pub(super) fn add_block(&mut self, segment: &Arc<Segment>, block: segment::StoredBlock) {
         let mut summary = block.summary;
         let length = block.length as f32;
@@ -154,6 +155,7 @@ impl BlockIndex {
         let operations = std::mem::take(&mut summary.operations)
             .into_iter()
             .map(|operation| {
+                // A summary without shares divides the block's size by the numbers of spans.
                 let share = if operation.share > 0.0 {
                     operation.share
                 } else {
@@ -163,6 +165,7 @@ impl BlockIndex {
                 let key = (operation.service, operation.name, operation.kind);
                 let number = match self.numbers.get(&key) {
                     Some(number) => *number,
+                    // The number of an operation that has expired is used again.
                     None => {
                         let number = self.unused.pop().unwrap_or_else(|| {
                             self.operations.push(Default::default());

@@ -34,7 +34,7 @@ pub use index::Operation;
 pub use limits::Rejections;
 pub(crate) use limits::{ATTRIBUTES_MAX, EVENTS_MAX};
 pub use links::ServiceLinks;
-pub use query::{Comparison, Condition, NanosecondRange, SpanQuery};
+pub use query::{Comparison, Condition, ConditionError, NanosecondRange, SpanQuery};
 pub use statistics::ServiceStatistics;
 
 use crate::SpanEntry;

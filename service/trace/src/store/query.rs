@@ -110,11 +110,24 @@ const COMPARISONS: [(&str, Comparison); 7] = [
     (">", Comparison::Greater),
 ];
 
+/// The reason why a text is not a [`Condition`]. Each variant contains the text.
+#[derive(Debug, thiserror::Error)]
+pub enum ConditionError {
+    #[error("{0:?} contains more than one condition: pass each separately, and all must match")]
+    Several(String),
+    #[error(
+        "invalid operator in {0:?}: use = != < <= > or >=, and quote a value that starts with an operator character"
+    )]
+    Operator(String),
+    #[error("invalid condition {0:?}: expected a comparison such as 'amount > 1000'")]
+    Syntax(String),
+}
+
 impl std::str::FromStr for Condition {
-    type Err = String;
+    type Err = ConditionError;
 
     /// Parses a condition such as `amount > 1000`.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ConditionError> {
         let operator_index = text.find(['=', '!', '<', '>']);
         let parts = operator_index.and_then(|operator_index| {
             let rest = &text[operator_index..];
@@ -139,21 +152,18 @@ impl std::str::FromStr for Condition {
         };
 
         match parts {
-            Some((.., value)) if has_more_conditions(value) => Err(format!(
-                "{text:?} contains more than one condition: pass each separately, and all must match"
-            )),
-            Some((.., value)) if value.starts_with(['=', '<', '>', '~']) => Err(format!(
-                "invalid operator in {text:?}: use = != < <= > or >=, and quote a value that \
-                 starts with an operator character"
-            )),
+            Some((.., value)) if has_more_conditions(value) => {
+                Err(ConditionError::Several(text.to_owned()))
+            }
+            Some((.., value)) if value.starts_with(['=', '<', '>', '~']) => {
+                Err(ConditionError::Operator(text.to_owned()))
+            }
             Some((key, comparison, value)) if !key.is_empty() => Ok(Self {
                 key: key.to_owned(),
                 comparison,
                 value: value.trim_matches(['"', '\'']).to_owned(),
             }),
-            _ => Err(format!(
-                "invalid condition {text:?}: expected a comparison such as 'amount > 1000'"
-            )),
+            _ => Err(ConditionError::Syntax(text.to_owned())),
         }
     }
 }

@@ -126,7 +126,8 @@ pub(super) fn open_segment(
         let mut bytes = [0; HEADER_BYTES];
         file.read_exact_at(&mut bytes, offset)?;
 
-        let Some([head, body, head_crc, crc]) = parse_block_header(&bytes) else {
+        let Some([summary_length, columns_length, summary_crc, crc]) = parse_block_header(&bytes)
+        else {
             counters.corrupt.fetch_add(1, Relaxed);
             tracing::warn!(segment = %path.display(), offset, "corrupt block header in a span segment: some spans are lost");
             match find_next_header(&file, offset + 1, length)? {
@@ -136,21 +137,22 @@ pub(super) fn open_segment(
             continue;
         };
 
-        let columns = offset + HEADER_BYTES as u64 + u64::from(head);
-        if columns + u64::from(body) > length {
+        let columns_offset = offset + HEADER_BYTES as u64 + u64::from(summary_length);
+        if columns_offset + u64::from(columns_length) > length {
             // Either the node stopped while writing this block, which was then never acknowledged,
             // or the file was truncated later.
             tracing::warn!(segment = %path.display(), offset, "the span segment ends with an incomplete block, which is skipped");
             break;
         }
 
-        let mut bytes = vec![0; head as usize];
+        let mut bytes = vec![0; summary_length as usize];
         file.read_exact_at(&mut bytes, offset + HEADER_BYTES as u64)?;
-        let summary = if crc32c::crc32c(&bytes) == head_crc {
+        let summary = if crc32c::crc32c(&bytes) == summary_crc {
             BlockSummary::decode(&*bytes).ok()
         } else {
-            let mut bytes = vec![0; body as usize];
-            file.read_exact_at(&mut bytes, columns)?;
+            // A corrupt summary is rebuilt from the columns, if those are intact.
+            let mut bytes = vec![0; columns_length as usize];
+            file.read_exact_at(&mut bytes, columns_offset)?;
             let is_intact = crc32c::crc32c(&bytes) == crc;
             let decoded = is_intact
                 .then(|| BlockColumns::from_compressed_bytes(&bytes).ok())
@@ -161,13 +163,13 @@ pub(super) fn open_segment(
         match summary {
             Some(summary) => blocks.push(StoredBlock {
                 summary,
-                offset: columns,
-                length: body,
+                offset: columns_offset,
+                length: columns_length,
                 crc,
             }),
             None => drop(counters.corrupt.fetch_add(1, Relaxed)),
         }
-        offset = columns + u64::from(body);
+        offset = columns_offset + u64::from(columns_length);
     }
 
     Ok((Arc::new(Segment { number, path, file }), blocks))

@@ -116,6 +116,7 @@ impl SpanWriter {
         }
     }
 
+    /// Writes and syncs blocks, and makes them visible. Closes the segment if it is full or old.
     fn append_blocks(&mut self, builders: Vec<BlockBuilder>) -> io::Result<()> {
         let (segment, offset) = match self.active.take() {
             Some(active) => active,

@@ -23,37 +23,28 @@ fn sum_counts(
     sums
 }
 
-pub(super) fn format_status(
-    MetricsStatus {
+/// Formats one table for the nodes, the largest metrics and jobs, the sources of samples, the dropped
+/// samples and the remote write buffers. The warnings follow them.
+pub(super) fn format_status(status: MetricsStatus) -> String {
+    let MetricsStatus {
         nodes,
         mut warnings,
-    }: MetricsStatus,
-) -> String {
-    for NodeMetricsStatus {
-        node,
-        discovery_errors,
-        ..
-    } in &nodes
-    {
-        warnings.extend(
-            discovery_errors
-                .iter()
-                .map(|error| format!("{node}: {error}")),
-        );
+    } = status;
+    for entry in &nodes {
+        let errors = entry.discovery_errors.iter();
+        warnings.extend(errors.map(|error| format!("{}: {error}", entry.node)));
     }
 
-    let mut parts = vec![columns!(for entry in &nodes;
-        "NODE" => &entry.node, "SERIES" => entry.series, "SAMPLES" => entry.samples, "BYTES" => entry.bytes,
-        "CORRUPT" => entry.corrupt, "TARGETS" => entry.targets, "FAILING" => entry.failing_targets)];
-    parts.push(
-        columns!(for (name, series) in sum_counts(&nodes, |entry| &entry.largest).into_iter().take(10);
-        "LARGEST METRICS" => name, "SERIES" => series),
-    );
-
-    parts.push(
-        columns!(for (name, series) in sum_counts(&nodes, |entry| &entry.largest_jobs).into_iter().take(10);
-        "LARGEST JOBS" => name, "SERIES" => series),
-    );
+    let largest = |counts_of| sum_counts(&nodes, counts_of).into_iter().take(10);
+    let mut parts = vec![
+        columns!(for entry in &nodes;
+            "NODE" => &entry.node, "SERIES" => entry.series, "SAMPLES" => entry.samples, "BYTES" => entry.bytes,
+            "CORRUPT" => entry.corrupt, "TARGETS" => entry.targets, "FAILING" => entry.failing_targets),
+        columns!(for (name, series) in largest(|entry| &entry.largest);
+            "LARGEST METRICS" => name, "SERIES" => series),
+        columns!(for (name, series) in largest(|entry| &entry.largest_jobs);
+            "LARGEST JOBS" => name, "SERIES" => series),
+    ];
 
     let sources = nodes
         .iter()

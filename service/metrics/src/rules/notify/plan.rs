@@ -174,6 +174,8 @@ impl Planner<'_> {
         }
     }
 
+    /// Compares the firing alerts of a group with the last message about it. Returns `None` if
+    /// neither a message nor a change of the record is due.
     fn plan_group(
         &self,
         stored: &StoredReceiver,
@@ -205,6 +207,7 @@ impl Planner<'_> {
             }
         }
 
+        // Only the alerts that the receiver may have seen firing are resolved.
         let ended_ids = sent_ids.iter().filter(|id| !firing.contains_key(id));
         let resolutions = ended_ids.filter_map(|id| self.ledger.resolved.get(id));
         let resolutions = resolutions.filter(|resolution| self.receiver.accepts(resolution));

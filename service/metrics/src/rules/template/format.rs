@@ -144,6 +144,7 @@ fn take_number(text: &mut &str) -> Result<usize, TemplateError> {
     }
 }
 
+/// Formats like Go's `fmt.Sprintf`, including its markers for a missing or wrong argument.
 pub(super) fn format_printf(
     mut format: &str,
     arguments: &[TemplateValue],
@@ -166,18 +167,19 @@ pub(super) fn format_printf(
         let verb = characters.next();
         format = characters.as_str();
 
-        output += &match verb.map(|verb| (verb, (verb != '%').then(|| arguments.next()))) {
+        output += &match verb {
             None => "%!(NOVERB)".to_owned(),
-            Some((_, None)) => "%".to_owned(),
-            Some((verb, Some(None))) => format!("%!{verb}(MISSING)"),
-            Some((verb, Some(Some(value)))) => match format_verb(verb, precision, value) {
-                Some(text) => pad_to_width(
-                    text,
-                    flags,
-                    width,
-                    matches!(value, TemplateValue::Float(_) | TemplateValue::Integer(_)),
-                ),
-                None => format!("%!{verb}({}={value})", value.go_type_name()),
+            Some('%') => "%".to_owned(),
+            Some(verb) => match arguments.next() {
+                None => format!("%!{verb}(MISSING)"),
+                Some(value) => {
+                    let is_number =
+                        matches!(value, TemplateValue::Float(_) | TemplateValue::Integer(_));
+                    match format_verb(verb, precision, value) {
+                        Some(text) => pad_to_width(text, flags, width, is_number),
+                        None => format!("%!{verb}({}={value})", value.go_type_name()),
+                    }
+                }
             },
         };
     }

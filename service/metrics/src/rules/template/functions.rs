@@ -143,6 +143,7 @@ fn escape_url_query(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
+/// Calls a function of Go's templates or of Prometheus with evaluated arguments.
 pub(super) fn call_function(
     name: &str,
     arguments: &[TemplateValue],
@@ -172,6 +173,7 @@ pub(super) fn call_function(
             Some(element) => Element(element.clone()),
             None => return template_error("the index is out of range"),
         },
+        // As in Go, a space separates two operands only if neither is a string.
         ("print", values) => join_values(values, |left, right| {
             !matches!(left, Text(_)) && !matches!(right, Text(_))
         })?

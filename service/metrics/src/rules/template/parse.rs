@@ -266,6 +266,8 @@ impl<'a> TemplateParser<'a> {
         Pipeline::default()
     }
 
+    /// Parses commands that are separated by `|`, after a declaration of up to `variables_max`
+    /// variables.
     fn parse_pipeline(&mut self, variables_max: usize) -> ParseResult<Pipeline> {
         let mut pipeline = self.parse_declaration(variables_max);
 
@@ -284,6 +286,7 @@ impl<'a> TemplateParser<'a> {
                 terms.push(self.parse_term()?);
             }
 
+            // A later command receives the previous result, so only the first can be a plain value.
             match terms[..] {
                 [] => return template_error("an action or a part of a pipeline is empty"),
                 [Term::Function(_), ..] => {}
@@ -327,6 +330,8 @@ impl<'a> TemplateParser<'a> {
         fields
     }
 
+    /// Parses one operand: a number, a field, a variable, a nested pipeline, a string or a
+    /// function.
     fn parse_term(&mut self) -> ParseResult<Term> {
         let digits = self.rest.trim_start_matches(['+', '-']);
         if digits

@@ -73,6 +73,7 @@ impl TraceService {
     }
 }
 
+/// Takes a client's report, and stores its samples if the node has a metrics store.
 async fn ingest_metrics(
     State(observe): State<TraceService>,
     headers: HeaderMap,
