@@ -121,6 +121,15 @@ async fn assert_prometheus_response_shapes(node: &TestNode, start: i64) {
     let series = json!({ "labels": { "__name__": "d", "e": "f" }, "times_ms": [start * 1_000, start * 1_000 + 15_000], "values": ["2", "2"] });
     assert_eq!(admin, json!({ "series": [series], "warnings": [] }));
 
+    let period = [
+        ("query", "rate(a[1m])"),
+        ("time_ms", &format!("{last}000")),
+        ("since_ms", "10000"),
+    ];
+    let (_, admin) = node.get("/metrics/v1/exemplars", &period).await;
+    let exemplar = json!({ "labels": labels, "trace": "t15", "time_ms": start * 1_000 + 15_000, "value": 0.5 });
+    assert_eq!(admin, json!({ "exemplars": [exemplar], "warnings": [] }));
+
     let (status, invalid) = node.get("/api/v1/query", &[("query", "sum(")]).await;
     assert_eq!((status, &invalid["errorType"]), (400, &json!("bad_data")));
 }

@@ -39,6 +39,40 @@ pub struct ResultSeries {
     pub values: Vec<String>,
 }
 
+/// Selects the exemplars of the series that a PromQL expression reads.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ExemplarQuery {
+    pub query: String,
+    /// The end of the period, in milliseconds since the Unix epoch. The default is now.
+    pub time_ms: Option<i64>,
+    /// The length of the period.
+    pub since_ms: i64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ExemplarList {
+    /// The exemplar with the highest value in each sixtieth of the period, the oldest first.
+    pub exemplars: Vec<TraceExemplar>,
+    /// The reasons why exemplars may be missing.
+    pub warnings: Vec<String>,
+}
+
+/// One observed value, with the trace in which it was observed.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TraceExemplar {
+    /// The labels of the series.
+    pub labels: BTreeMap<String, String>,
+    /// The ID of the trace.
+    pub trace: String,
+    pub time_ms: i64,
+    pub value: f64,
+}
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]

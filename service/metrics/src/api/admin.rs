@@ -3,6 +3,7 @@
 use axum::response::Response;
 use axum::{Json, Router};
 use diwan_core_http::server::StreamedJson;
+use diwan_core_net::admission::TelemetryMemory;
 use diwan_core_promql::{Annotation, Value, format_value};
 use diwan_wire_admin::metrics::{
     MetricsQuery, MetricsStatus, QueryResult, ResultSeries, ScrapeTargetList,
@@ -12,6 +13,7 @@ use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, Reason};
 use serde::Deserialize;
 
+use super::exemplars::list_exemplars;
 use super::query::EvaluatedQuery;
 use super::remote::RemoteResponse;
 use super::response::write_json;
@@ -135,10 +137,18 @@ fn stream_local_result(query: EvaluatedQuery) -> StreamedJson {
     )
 }
 
+/// Reserves the memory that parsing the body of a remote response needs.
+pub(super) fn reserve_for_conversion(
+    memory: &mut TelemetryMemory,
+    body: &[u8],
+) -> Result<(), ApiError> {
+    let reserved = memory.grow_to(CONVERSION_EXPANSION * body.len());
+    reserved.map_err(|error| to_api_error(to_query_error(error).into()))
+}
+
 async fn stream_remote_result(response: RemoteResponse) -> Result<StreamedJson, ApiError> {
     let RemoteResponse { body, mut memory } = response;
-    let reserved = memory.grow_to(CONVERSION_EXPANSION * body.len());
-    reserved.map_err(|error| to_api_error(to_query_error(error).into()))?;
+    reserve_for_conversion(&mut memory, &body)?;
 
     let converted = tokio::task::spawn_blocking(move || convert_prometheus_response(&body)).await;
     let result = converted
@@ -152,7 +162,7 @@ async fn stream_remote_result(response: RemoteResponse) -> Result<StreamedJson, 
     Ok(json.holding(memory))
 }
 
-fn to_api_error(error: ErrorResponse) -> ApiError {
+pub(super) fn to_api_error(error: ErrorResponse) -> ApiError {
     if !error.status.is_client_error() {
         return ApiError::unavailable(error.message);
     }
@@ -240,6 +250,7 @@ impl Metrics {
     pub fn admin_routes(&self) -> Router {
         ApiRouter::new(self.clone())
             .bind(routes::EVALUATE_QUERY, evaluate_query)
+            .bind(routes::LIST_EXEMPLARS, list_exemplars)
             .bind(routes::DELETE_SERIES, delete_series)
             .bind(routes::LIST_TARGETS, list_targets)
             .bind(routes::CLUSTER_STATUS, cluster_status)

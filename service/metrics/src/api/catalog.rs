@@ -25,6 +25,9 @@ const ITEM_OVERHEAD_BYTES: usize = 64;
 /// Maximum number of exemplars from each node for each selector.
 const EXEMPLARS_MAX: usize = 5_000;
 
+/// The key of a series, and the time, labels and value of one of its exemplars.
+type SeriesExemplar = (String, i64, String, String);
+
 fn labels_of_key(key: &str) -> BTreeMap<&str, &str> {
     key::labels(key).collect()
 }
@@ -150,10 +153,11 @@ impl Metrics {
         Ok(SuccessResponse::list(items, write_item, warnings).holding(memory))
     }
 
-    pub(super) async fn list_exemplars(
+    /// Returns the exemplars of all nodes, sorted by series and time, and the warnings.
+    pub(super) async fn find_exemplars(
         &self,
         parameters: &Parameters,
-    ) -> Result<SuccessResponse, ErrorResponse> {
+    ) -> Result<(Vec<SeriesExemplar>, BTreeSet<String>), ErrorResponse> {
         let _slot = self.evaluators.acquire().await;
         let range_ms = parameters.range_ms()?;
         let mut distinct_exemplars = BTreeSet::new();
@@ -179,7 +183,14 @@ impl Metrics {
             }
         }
 
-        let distinct_exemplars = Vec::from_iter(distinct_exemplars);
+        Ok((Vec::from_iter(distinct_exemplars), warnings))
+    }
+
+    pub(super) async fn list_exemplars(
+        &self,
+        parameters: &Parameters,
+    ) -> Result<SuccessResponse, ErrorResponse> {
+        let (distinct_exemplars, warnings) = self.find_exemplars(parameters).await?;
         let series = distinct_exemplars.chunk_by(|left, right| left.0 == right.0).map(|series_exemplars| {
             let exemplars = series_exemplars.iter().map(|(_, time_ms, key, value)| json!({ "labels": labels_of_key(key), "value": value, "timestamp": Seconds(*time_ms) }));
             json!({ "seriesLabels": labels_of_key(&series_exemplars[0].0), "exemplars": Vec::from_iter(exemplars) })

@@ -4,6 +4,7 @@
 
 mod admin;
 mod catalog;
+mod exemplars;
 mod parameters;
 mod query;
 mod remote;

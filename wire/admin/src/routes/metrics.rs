@@ -8,6 +8,10 @@ routes! {
         "Evaluate a PromQL expression",
         [.query::<MetricsQuery>().returns::<QueryResult>()];
 
+    LIST_EXEMPLARS: Get "/metrics/v1/exemplars", Viewer,
+        "List example traces for a PromQL expression",
+        [.query::<ExemplarQuery>().returns::<ExemplarList>()];
+
     DELETE_SERIES: Post "/metrics/v1/series/delete", Operator,
         "Delete the selected series from all nodes",
         [.body::<SeriesDeletion>().returns::<DeletedSeries>()];
