@@ -100,6 +100,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Raft group {{ $labels.group }} cannot use its new version until all members are upgraded"
+      - alert: DiwanServiceHasNoInstances
+        # Only a service that has had an instance has the series diwan_registry_service_instances. A restarted node
+        # does not remember that, so the recent samples of that series and of this alert also count.
+        expr: |-
+          sum by (namespace, group, service) (diwan_registry_service_waiting_subscribers)
+            and on (namespace, group, service) (
+              last_over_time(diwan_registry_service_instances[15m])
+              or last_over_time(ALERTS{alertname="DiwanServiceHasNoInstances"}[1h])
+            )
+            unless on (namespace, group, service) diwan_registry_service_instances > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Service {{ $labels.service }} has subscribers, but has lost all its instances"
       - alert: DiwanTransactionsStuck
         expr: diwan_tx_stuck > 0
         for: 10m

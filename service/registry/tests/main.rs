@@ -1,6 +1,7 @@
 //! All integration tests of this crate, in one binary so that they link only once.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod availability;
 mod cluster;
 mod control;
 mod edit;

@@ -350,7 +350,10 @@ impl Running for RegistryHttp {
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        Box::pin(async { metrics::record_metrics(&self.registry.status().await, readings) })
+        Box::pin(async {
+            metrics::record_metrics(&self.registry.status().await, readings);
+            self.record_service_metrics(readings).await;
+        })
     }
 
     fn stop(&self) -> Task<'_, ()> {

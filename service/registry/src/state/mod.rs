@@ -2,6 +2,7 @@
 //! registrations, disconnects, acknowledgements and time. Its outputs are pushes and replication
 //! messages.
 
+mod availability;
 mod boundary;
 mod connection;
 mod control;
@@ -22,6 +23,7 @@ mod start;
 mod vanish;
 mod view;
 
+pub use availability::MonitoredServices;
 pub use boundary::{
     Config, JournalChange, Now, OutgoingPush, Publication, PushContent, Rejection, Setting,
     StartState, Subscription,

@@ -74,6 +74,8 @@ pub(super) struct Service {
     pub(super) slot: u8,
     pub(super) sum: u64,
     pub(super) publishers: BTreeMap<RegistId, Copies>,
+    /// Whether the service has had an instance since the node started.
+    pub(super) has_had_instances: bool,
     /// Tombstones of unregistered instances. Copies up to the stored edition are hidden until the
     /// stored time.
     pub(super) withdrawn: BTreeMap<RegistId, (Edition, Duration)>,
@@ -105,6 +107,7 @@ impl Service {
             slot: sum.to_le_bytes()[7],
             sum,
             publishers: BTreeMap::new(),
+            has_had_instances: false,
             withdrawn: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             watchers: BTreeSet::new(),
@@ -161,6 +164,7 @@ impl Service {
         if let Some(existing) = self.copy_mut(id, copy.origin) {
             return Some(std::mem::replace(existing, copy));
         }
+        self.has_had_instances = true;
         self.publishers.entry(id.clone()).or_default().push(copy);
         None
     }

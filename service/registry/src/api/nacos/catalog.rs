@@ -32,7 +32,7 @@ const SERVICES_PER_TURN: usize = 200;
 /// The maximum weight of an instance, as in Nacos.
 const WEIGHT_MAX: f64 = 10_000.0;
 /// The group in which SOFARPC subscribes to settings. Its services never have instances.
-const SETTINGS_GROUP: &str = "SOFA.CONFIG";
+pub(super) const SETTINGS_GROUP: &str = "SOFA.CONFIG";
 
 impl From<super::error::ApiError> for ApiError {
     fn from(error: super::error::ApiError) -> Self {

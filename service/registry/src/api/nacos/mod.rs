@@ -23,6 +23,7 @@ mod names;
 mod own_instances;
 mod persistent;
 pub(super) mod proxies;
+mod service_metrics;
 mod services;
 mod store;
 mod switches;
