@@ -24,13 +24,17 @@ use super::loading::{LoadedTrace, memory_error_status, write_json};
 use super::times::parse_duration_ns;
 use super::{IngestProtocol, TraceService};
 use crate::anomalies::CLOCK_SKEW_NS_MAX;
-use crate::store::{Condition, NanosecondRange, SpanQuery, TraceId};
+use crate::store::{Comparison, Condition, NanosecondRange, SpanFilter, SpanQuery, TraceId};
 use crate::trace::{TraceNode, kind_name, summarize_trace, value_to_json as plain};
 
 /// Default threshold for a slow call, in nanoseconds.
 const DEFAULT_SLOW_NS: u64 = 1_000_000_000;
 /// Default period of the dependency graph and of statistics, in milliseconds.
 const DEFAULT_PERIOD_MS: u64 = 3_600_000;
+/// The attribute with the ID of a span's Seata transaction.
+const XID_ATTRIBUTE: &str = "seata.xid";
+/// The attribute in which OpenTelemetry's agent records the values of Seata's HTTP header, as a list.
+const XID_HEADER_ATTRIBUTE: &str = "http.request.header.tx_xid";
 
 impl TraceService {
     /// Returns the routes below `/observe/v1/`.
@@ -225,6 +229,23 @@ fn last_ns(ms: u64) -> u64 {
     ms.saturating_mul(1_000_000).saturating_add(999_999)
 }
 
+/// Adds a condition. The search for a transaction also finds the spans that have only its header.
+fn add_condition(query: &mut SpanQuery, condition: Condition) {
+    if condition.key != XID_ATTRIBUTE || condition.comparison != Comparison::Equal {
+        query.conditions.push(condition);
+        return;
+    }
+
+    let header = Condition {
+        key: XID_HEADER_ATTRIBUTE.to_owned(),
+        comparison: Comparison::Equal,
+        value: Value::from_iter([condition.value.as_str()]).to_string(),
+    };
+    query
+        .filters
+        .push(SpanFilter::Any(vec![condition.into(), header.into()]));
+}
+
 /// Parses the parameters of a [`diwan_wire_admin::observe::TraceQuery`] and the limit.
 fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
     let mut query = SpanQuery::default();
@@ -252,11 +273,10 @@ fn parse_trace_query(pairs: &[(String, String)]) -> Result<SpanQuery, String> {
             "from_ms" => query.start.min = number()?.saturating_mul(1_000_000),
             "to_ms" => query.start.max = last_ns(number()?),
             "max_duration" => query.duration.max = duration_ns()?,
-            "where" => query.conditions.push(
-                value
-                    .parse::<Condition>()
-                    .map_err(|error| error.to_string())?,
-            ),
+            "where" => {
+                let condition = value.parse::<Condition>();
+                add_condition(&mut query, condition.map_err(|error| error.to_string())?);
+            }
             "offset" | "count" | "ignore_case" => {}
             "limit" => {
                 query.limit = value
