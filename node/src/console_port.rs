@@ -263,6 +263,7 @@ async fn require_login(
         Ok(caller) => caller,
         Err(AuthError::Unavailable) => return unavailable_response(AuthError::Unavailable),
         Err(reason) => {
+            // A missing token is not counted.
             REJECTED_TOKENS.add((reason != AuthError::Missing).into());
             let accepted = request.headers().get(header::ACCEPT);
             if accepted.is_some_and(|value| value.as_bytes().starts_with(b"text/html")) {

@@ -251,6 +251,7 @@ impl Guard {
                 active_resources.push(figures);
             }
 
+            // Store the new totals only if they have changed.
             let is_same = |before: &Report| {
                 before.figures == report.figures && before.waited == report.waited
             };

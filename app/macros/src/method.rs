@@ -33,6 +33,7 @@ impl Method {
         Self::validate_signature(function)?;
 
         let signature = &mut function.sig;
+        // The first input is `&self`.
         let inputs = signature.inputs.iter().skip(1);
         let mut arguments = inputs.map(parse_argument).collect::<Result<Vec<_>>>()?;
         let output = match &signature.output {

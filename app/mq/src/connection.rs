@@ -159,6 +159,7 @@ async fn read_frames(
     let mut input = BytesMut::new();
     loop {
         input.reserve(READ_BYTES);
+        // Reading 0 bytes means that the server has closed the connection.
         if !matches!(stream.read_buf(&mut input).await, Ok(1..)) {
             break;
         }

@@ -243,6 +243,7 @@ impl Producer {
         // A message group goes to the broker with the most queues, whether or not it has failed.
         if let Some(group) = message.properties.get(key::SHARDING_KEY) {
             let all_queues = writable(false);
+            // Compare the number of write queues. The broker's name breaks ties.
             let largest = all_queues
                 .iter()
                 .max_by(|left, right| (left.2, &left.0).cmp(&(right.2, &right.0)));
@@ -251,6 +252,7 @@ impl Producer {
             return target_for(broker, queue_index).ok_or_else(no_topic);
         }
 
+        // If all brokers have failed, try them again.
         let mut queues = writable(true);
         if queues.is_empty() {
             queues = writable(false);

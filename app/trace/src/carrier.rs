@@ -236,6 +236,7 @@ impl SpanContext {
                 ..SpanIdentity::default()
             })
         };
+        // The lengths are in hexadecimal digits.
         let is_hex_pair = |trace: &str, span: &str| is_id(trace, 32) && is_id(span, 16);
 
         // A malformed header must not hide a valid one in another format.

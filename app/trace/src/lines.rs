@@ -89,6 +89,7 @@ impl DigestFormatter {
             .local
             .filter(|_| !is_server && ended.remote.is_some());
 
+        // Separate digits keep the leading zeros of the milliseconds.
         let millisecond = ms(record.ended_ns) % 1_000;
         let ms_digits = [millisecond / 100, millisecond / 10 % 10, millisecond % 10];
         let whole_ms = |duration: Duration| duration.as_millis() as u64;

@@ -141,6 +141,7 @@ pub(crate) fn put_span(
     }
     words.put_text(span);
 
+    // The port is in the low 16 bits, below the IPv4 address or the IPv6 scope ID.
     match end.remote {
         None => {}
         Some(SocketAddr::V4(addr)) => {
@@ -211,6 +212,7 @@ pub(crate) fn put_attribute(
     }
 
     if let Some(owner) = new_owner {
+        // The low 3 bits of a word identify its kind.
         words.put(owner << 3 | OWNER);
     }
 

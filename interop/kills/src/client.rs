@@ -99,6 +99,7 @@ fn exchange_frames(
     let mut out = Vec::new();
     let mut writer = FrameWriter::begin(
         &mut out,
+        // Codec 1 is Hessian2.
         Head::request(id, 1, TIMEOUT.as_millis() as i32),
         REQUEST_CLASS,
     );
@@ -114,6 +115,7 @@ fn exchange_frames(
     let mut buffer = [0; 4096];
     loop {
         let remaining = deadline.saturating_duration_since(Instant::now());
+        // A socket rejects a timeout of zero, so wait for at least 1 ms.
         stream.set_read_timeout(Some(remaining.max(Duration::from_millis(1))))?;
         let bytes = stream.read(&mut buffer)?;
         if bytes == 0 {

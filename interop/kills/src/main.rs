@@ -102,6 +102,7 @@ fn main() -> ExitCode {
         Ok(group) => group,
         Err(reason) => {
             eprintln!("{reason}");
+            // Exit code 2 means that the run proved nothing, and 1 that it found a failure.
             return ExitCode::from(2);
         }
     };
@@ -109,6 +110,7 @@ fn main() -> ExitCode {
     let clients: Vec<_> = (0..CLIENTS)
         .map(|number| {
             let shared = group.shared.clone();
+            // Each client gets its own seed.
             let random = Random::new(seed ^ (number + 1) << 32);
             thread::spawn(move || run_client(&shared, random))
         })
@@ -357,6 +359,8 @@ impl RaftGroup {
             }
 
             self.sleep_between(50, 800);
+            // The width of each range is the fault's weight. Full disks replace an unavailable
+            // fault.
             match self.random.below(14) {
                 _ if self.power_only => self.fail_power()?,
                 0..=2 => {

@@ -72,6 +72,8 @@ impl Member {
         // Use `env`, so that the library is preloaded into the member but not into `nsenter`.
         let mut command = command_in_namespace(self.namespace.as_deref(), "env");
         let variable = |name: &str, value: &PathBuf| format!("{name}={}", value.display());
+        // Timeouts and the snapshot interval are short, so that elections and snapshots are
+        // frequent.
         command
             .arg(variable("LD_PRELOAD", &program.disk))
             .arg(variable("DISK_ROOT", &self.root))

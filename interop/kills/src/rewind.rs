@@ -147,6 +147,7 @@ fn rewind_file(
 
     let states = sector_states(&current, unsynced);
 
+    // This is the file's length at its last sync.
     let durable_length = unsynced[0].old_length;
     let length = match share {
         LossShare::Nothing => current.len() as u64,
@@ -166,6 +167,7 @@ fn rewind_file(
         }
 
         losses.sectors += 1;
+        // The states are ordered newest first, so choosing 0 loses nothing.
         let chosen = match share {
             LossShare::Nothing => 0,
             LossShare::Everything => states.len() - 1,
@@ -308,6 +310,7 @@ fn undo_name_change(
         } => {
             let from = directory.join(from);
             let to = directory.join(to);
+            // The rename was executed only if the new name refers to the moved file.
             if fs::symlink_metadata(&to).map_or(0, |metadata| metadata.ino()) != *inode {
                 return Ok(false);
             }
@@ -342,6 +345,7 @@ fn paths_by_inode(roots: &[&Path]) -> io::Result<HashMap<u64, PathBuf>> {
 fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
     let malformed = || io::Error::new(io::ErrorKind::InvalidData, "malformed disk.c journal");
     let mut journal = Journal::default();
+    // Records are numbered in the order of the journal. A sync refers to these numbers.
     let mut number = 0;
     // A truncated record belongs to a change that was never executed.
     while let Some((length, rest)) = bytes.split_first_chunk::<4>() {
@@ -353,6 +357,7 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
 
         let mut fields = RecordFields(record);
         let kind = fields.0.split_off_first().copied().ok_or_else(malformed)?;
+        // For a create, an unlink or a rename, this is the inode of the directory.
         let inode = fields.read_u64().ok_or_else(malformed)?;
         match kind {
             b'w' => {
@@ -368,6 +373,8 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
             }
 
             b's' => {
+                // The sync covers only the records that preceded its start. Syncs may overlap, so
+                // the largest count applies.
                 let end = fields.read_u64().ok_or_else(malformed)?;
                 let durable_end = journal.durable.entry(inode).or_default();
                 *durable_end = end.max(*durable_end);
@@ -379,6 +386,8 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
             }
 
             b'u' => {
+                // The inode of the unlinked file is not needed. `kept` is the number under which
+                // `disk.c` has preserved the file.
                 fields.read_u64().ok_or_else(malformed)?;
                 let change = NameChange::Unlink {
                     kept: fields.read_u64().ok_or_else(malformed)?,
@@ -389,6 +398,7 @@ fn parse_journal(mut bytes: &[u8]) -> io::Result<Journal> {
 
             b'r' => {
                 let moved_inode = fields.read_u64().ok_or_else(malformed)?;
+                // `kept` identifies the preserved file that the rename has replaced, or is 0.
                 let kept = fields.read_u64().ok_or_else(malformed)?;
                 let text = fields.rest_as_string();
                 let (from, to) = text.split_once('\0').ok_or_else(malformed)?;

@@ -53,6 +53,8 @@ pub(crate) async fn check_readiness(State(admin): State<Admin>) -> Result<&'stat
 
     let mut waiting = unready_groups_and_roles(&admin, &metrics, &health);
 
+    // A log in an external store is ready once it has an owner. If that is this node, it must also
+    // have replayed the log.
     let logs = admin.external_logs().await.unwrap_or_default();
     let id = metrics.id.to_string();
     for log in &logs {

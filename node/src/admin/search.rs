@@ -141,6 +141,7 @@ impl Search<'_> {
     async fn find_by_id(&self) -> Vec<SearchHit> {
         let text = self.text;
         let is_number = |text: &str| text.parse::<u64>().is_ok();
+        // A trace ID has 16 to 32 hexadecimal digits. An XID ends with a number.
         let is_trace =
             (16..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let by_key = format!(

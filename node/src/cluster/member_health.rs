@@ -56,6 +56,7 @@ pub(super) async fn examine_members(
         member.has_failed = failure.is_some();
         problems.extend(failure);
 
+        // A member with a corrupt log also counts as failed.
         if let Some(report) = report {
             member.has_failed |= !report.damaged_logs.is_empty();
             let files = report.damage.iter();

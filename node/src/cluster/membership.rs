@@ -175,6 +175,8 @@ pub(crate) async fn apply_membership_change(
     // Probe the members directly, because leaders take a moment to notice that a node is down.
     let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
     let reports = probe_nodes(node, members, REQUEST_TIMEOUT).await;
+    // Do not remove the member that may have the last intact copy of the data, unless the operator
+    // accepts the loss.
     if let (Some(old), _) = change.removed_and_added()
         && query.accept_loss.as_deref() != Some("yes")
         && may_have_the_only_good_copy(old, &reports)
@@ -389,6 +391,7 @@ async fn add_member(
             Err(error) => error,
         };
 
+        // Probe the new member to find out why the change has failed.
         let remaining = wait.saturating_sub(started.elapsed());
         let probe_started = Instant::now();
         let reports = probe_nodes(node, [&new.to_string()], remaining.max(PROBE_TIMEOUT)).await;

@@ -175,6 +175,7 @@ impl Settings {
         };
 
         let node = node_name(arguments, &file, host, &data)?;
+        // Peers on the command line override `join` in the file.
         let join = arguments.join || file.join && arguments.peers.is_empty();
         let peers = if arguments.peers.is_empty() {
             &file.peers

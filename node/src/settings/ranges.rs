@@ -49,6 +49,7 @@ pub(super) fn check_ranges(file: &File) -> Result<(), ConfigError> {
         16 << 20,
         1 << 40,
     )?;
+    // 0 selects a quarter of the memory that the process may use.
     if file.limits.telemetry_memory_bytes_max > 0 {
         check_in_range(
             "limits.telemetry_memory_bytes_max",
@@ -64,6 +65,7 @@ pub(super) fn check_ranges(file: &File) -> Result<(), ConfigError> {
         1 << 40,
     )?;
 
+    // The upper bounds are 100 years for the archive and one day for the clock skew.
     check_in_range(
         "archive.keep_hours",
         file.archive.keep_hours,

@@ -166,6 +166,7 @@ impl Reporter {
             });
             id.map(|id| id.to_ascii_lowercase())
         };
+        // A trace ID has 16 or 32 hexadecimal digits, and a span ID has 16. Zero is not a valid ID.
         let context = validate_id(trace_header, &[16, 32]).zip(validate_id(id, &[16]));
         let shared = context.is_some();
         let new_id = || format!("{:016x}", random().max(1));

@@ -120,6 +120,7 @@ impl fmt::Display for Key {
 
             Self::Decimal(digits, scale) => {
                 let scale = *scale as usize;
+                // Pad with zeros, so that at least one digit precedes the decimal point.
                 let text = format!("{:0>1$}", digits.unsigned_abs(), scale + 1);
                 let (integer_digits, fraction_digits) = text.split_at(text.len() - scale);
                 let sign = if *digits < 0 { "-" } else { "" };

@@ -311,6 +311,7 @@ impl Lexer<'_> {
                 }
                 byte if is_identifier_byte(byte) => self.lex_word()?,
                 _ => {
+                    // Longer operators come first, so that `<=>` is not read as `<=`.
                     let signs: [&[u8]; 13] = [
                         b"<=>", b"->>", b"<=", b">=", b"<>", b"!=", b":=", b"||", b"&&", b"<<",
                         b">>", b"->", b".*",
@@ -351,6 +352,7 @@ impl Lexer<'_> {
     /// skipped, because its content is code.
     fn skip_comment(&mut self) -> Result<bool, Rejection> {
         let rest = &self.sql[self.position..];
+        // MySQL treats `--` as a comment only before whitespace or a control character.
         let is_dash_comment = rest.starts_with(b"--")
             && rest
                 .get(2)
@@ -375,6 +377,7 @@ impl Lexer<'_> {
             if self.in_executable_comment {
                 return Err(self.unterminated_error("nested executable comment", self.position));
             }
+            // A version has up to six digits: 50700 is MySQL 5.7.0, and 100000 is MariaDB 10.0.0.
             let version_digits = code
                 .iter()
                 .take(6)
@@ -510,6 +513,7 @@ impl Lexer<'_> {
             }
         }
 
+        // An integer that continues with a letter is a name, such as `1st`.
         match kind {
             TokenKind::Integer if is_identifier_byte(self.peek(0)) => self.lex_word(),
             kind => Ok(kind),

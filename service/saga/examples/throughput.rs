@@ -56,6 +56,7 @@ fn main() -> ExitCode {
                         .into_iter()
                         .collect(),
                 };
+                // Logical time advances by one unit per thousand sagas.
                 let _ = sagas.apply(number / 1_000, command, &mut effects);
             }
 

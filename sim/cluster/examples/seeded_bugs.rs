@@ -39,6 +39,7 @@ fn main() {
             Some(format!("seed {seed}: {violation}"))
         });
 
+        // Print the first three detections, each cut to 160 characters.
         for detection in detections.take(3) {
             println!(
                 "{name}: {}",

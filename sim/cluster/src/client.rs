@@ -123,6 +123,7 @@ impl Simulation {
 
         let now = self.nodes[node].clock.local_time(self.now);
         let group = self.group_of_key(operation.key);
+        // Clients never use a node that has formed a second cluster.
         let is_reachable = !self.is_in_second_cluster(node);
         let Some(process) = self.nodes[node].process.as_mut().filter(|_| is_reachable) else {
             return self.finish_failed(operation_id);

@@ -176,9 +176,11 @@ impl Simulation {
 
         let rates = self.faults.rates;
         let fault_type = rates.choose_fault_type(&mut self.random);
+        // The first number identifies the kind of event in the digest. Here it is a fault.
         self.mix_into_digest(&[4, fault_type as u64]);
         let group = self.pick_group();
         let node = usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or(0);
+        // At least 40 % of the faults aim at the leader, if there is one.
         let victim = if self.random.permille(400) {
             self.current_leader(group).unwrap_or(node)
         } else {
@@ -213,6 +215,8 @@ impl Simulation {
             FaultType::Heal => self.heal_network(),
             FaultType::NetworkDisturbance => self.disturb_network(),
 
+            // Half of these faults make the next sync fail, except on the node with a corrupted
+            // disk.
             FaultType::SlowOrFailingDisk
                 if self.random.permille(500) && self.faults.corrupted_node() != Some(victim) =>
             {
@@ -229,6 +233,7 @@ impl Simulation {
                 self.counts.add("clock changes");
                 self.randomize_clock_rate(victim);
                 let year_ms = 366 * 86_400_000;
+                // In half of the cases, the wall clock becomes wrong by a year.
                 self.nodes[victim].wall_error_ms = *self.random.pick(&[0, 0, year_ms, -year_ms]);
             }
 
@@ -242,6 +247,7 @@ impl Simulation {
             FaultType::MembershipChangeOrSnapshot => self.take_snapshot(victim, group),
         }
 
+        // Sometimes end all network faults, so that the cluster can make progress.
         if self.random.permille(300) {
             self.heal_network();
         }

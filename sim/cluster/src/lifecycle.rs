@@ -63,6 +63,7 @@ impl Simulation {
         let liveness = self.new_liveness(node, now);
         self.nodes[node].process = Some(RunningProcess {
             members,
+            // A batch takes at most a quarter of a segment.
             queue: WriteQueue::new(u64::from(SEGMENT_BYTES) / 4),
             syncing: None,
             liveness,
@@ -140,6 +141,7 @@ impl Simulation {
             config.install_timeout = Duration::from_secs(5);
         }
 
+        // The cache is small, so that entries must often be read back from the disk.
         config.cache_bytes_max = 4_000;
         let (entries, inflight) = if options.hostile_elections && has_fast_disk {
             (1, 1)

@@ -69,6 +69,7 @@ impl Simulation {
         let is_corrupted = self.faults.corrupted.is_some_and(awaits_repair);
 
         match opened {
+            // If a corrupted node recovers everything, the corruption has hit only unused data.
             Ok((starts, RecoveredData::All)) => {
                 if is_corrupted {
                     self.counts.add("corruptions of unused data");

@@ -166,11 +166,15 @@ impl Simulation {
     fn on_raft_event(&mut self, node: usize, group: usize, event: RaftEvent) {
         match event {
             RaftEvent::Role { role, term, leader } => {
+                // The first number identifies the kind of event in the digest. Here it is a role
+                // change.
                 self.mix_into_digest(&[3, node as u64, role as u64, term]);
                 if let Some(leader) = &leader {
                     self.check_same_cluster(node, leader);
                     self.maybe_restart_empty_node(node, leader);
                 }
+                // A second cluster has its own log, to which the invariants of the first do not
+                // apply.
                 if role == Role::Leader && !self.is_in_second_cluster(node) {
                     self.counts.add("leaders elected");
                     if let Some(member) = self.nodes[node].member(group) {
@@ -220,6 +224,7 @@ impl Simulation {
         let member = self.nodes[node].member(group);
         let term = member.map_or(0, |member| member.group.raft().term());
         for diwan_storage_replica::CommittedEntry { entry, ticket } in apply {
+            // A second cluster has its own log, to which the invariants of the first do not apply.
             if !self.is_in_second_cluster(node) {
                 let safety = &mut self.groups[group].safety;
                 let result = safety.check_applied_entry(node, term, &entry);

@@ -180,6 +180,7 @@ impl Simulation {
         let member_count = if random.permille(500) { 3 } else { 5 }.min(options.nodes);
         let node = |index: usize, random: &mut Random| Node {
             id: Node::peer_id(index, 0),
+            // Each node's disk gets its own seed, and its clock a random origin.
             store: Store::new(options.seed ^ (index as u64 + 1) << 40),
             clock: Clock::new(random.below(1_000_000_000), 1_000_000),
             process: None,
@@ -232,6 +233,7 @@ impl Simulation {
             simulation.randomize_clock_rate(node);
             simulation.schedule_at(0, Event::Start { node });
         }
+        // Times are in microseconds: clients start after 1 s, and faults after 3 s.
         for _ in 0..CLIENTS * simulation.groups.len() {
             let client = Client::Guesser;
             simulation.schedule_after(1_000_000, Event::Client { client });

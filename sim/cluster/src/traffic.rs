@@ -67,6 +67,7 @@ impl Simulation {
         token: Token,
         body: Body,
     ) {
+        // Acknowledgements are frequent, so only 2 % of them are candidates for a crash.
         let is_relied_on = match &body {
             Body::VoteRequest(vote) => !vote.pre_vote,
             Body::VoteResponse { granted, .. } => *granted,

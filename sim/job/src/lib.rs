@@ -193,6 +193,7 @@ impl Script for ScheduleWorkload {
             self.runs_with_spurious_results.extend([run.id, run.id + 1]);
         }
 
+        // Every seventh run is lost, so its outcome is unknown.
         if run.id.is_multiple_of(7) {
             let outcome = Outcome {
                 code: 500,
@@ -209,6 +210,8 @@ impl Script for ScheduleWorkload {
         result(run.id, code)
     }
 
+    /// Checks the final state: each run has ended with its own result, and each due time of an
+    /// active job has run once or is explained by the job's history.
     fn check(&self, state: &Scheduler) -> Result<(), BoxError> {
         // Every run was sent, has its own result, and is the only one for its due time and shard.
         let mut decided = BTreeSet::new();
@@ -217,15 +220,18 @@ impl Script for ScheduleWorkload {
                 return Err(format!("run {} has no result", run.id).into());
             }
             let was_sent = self.sent_runs.get(&run.id) == Some(&(run.job, run.due_ms, run.attempt));
+            // A spurious result can end a run before it is sent.
             if !was_sent && !self.runs_with_spurious_results.contains(&run.id) {
                 return Err(format!("run {} was never sent", run.id).into());
             }
+            // Manual triggers and retries may repeat a due time.
             let is_scheduled = run.request_id.is_none() && run.attempt == 1;
             if is_scheduled && !decided.insert((run.job, run.due_ms, run.shard)) {
                 return Err(
                     format!("job {} ran twice for due time {}", run.name, run.due_ms).into(),
                 );
             }
+            // `perform_effect` fails every run whose ID is a multiple of 3.
             if run.state == RunState::Succeeded && run.id.is_multiple_of(3) {
                 return Err(format!("run {} has the result of another run", run.id).into());
             }
@@ -233,6 +239,7 @@ impl Script for ScheduleWorkload {
 
         for job in state.jobs().iter() {
             let timing = job.schedule().timing()?;
+            // Walk all due times of the job. A paused job has none.
             let mut due = timing.next(job.since_ms).filter(|_| !job.is_paused);
             while let Some(due_ms) = due {
                 // A due time is accounted for if it ran, or if a recorded gap explains it. A missed

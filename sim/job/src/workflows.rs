@@ -133,6 +133,7 @@ impl WorkflowWorkload {
             let step_runs = Vec::from_iter(
                 step_runs.filter(|(step_ref, _)| (step_ref.run, step_ref.index) == (run.id, index)),
             );
+            // Two runs with the same start, shard and attempt are duplicates.
             let decisions =
                 BTreeSet::from_iter(step_runs.iter().map(|(step_ref, step_run)| {
                     (step_ref.start, step_run.shard, step_run.attempt)
@@ -176,6 +177,7 @@ impl WorkflowWorkload {
                         | StepState::Unknown
                 )
             };
+            // The braces move the iterator into a temporary, which `any` can borrow mutably.
             if status.starts > 0 && { predecessors }.any(|(_, other)| is_unfinished(other.state)) {
                 return fail("has started before its predecessors");
             }
@@ -224,6 +226,7 @@ impl Script for WorkflowWorkload {
             2 | 3 => {
                 let steps = random_step_graph(random);
                 assert_eq!(check_graph(&steps), Ok(()));
+                // Half of the workflows are also due every 2 s in the simulation's first 20 s.
                 let cron = (random.below(2) == 0).then(|| "0-20/2 0 8 15 1 ? 2027".to_owned());
                 put_command(
                     workflow,

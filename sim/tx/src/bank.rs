@@ -166,6 +166,7 @@ impl Banks {
         let is_closed = is_credit && account.closed;
         match order.operation {
             Operation::Try | Operation::Act if lacks_funds || is_closed => {
+                // Undo the fence's row, as the rollback of the local transaction would.
                 rows.roll_back();
                 if order.operation == Operation::Act
                     && seeded_bug != Some(SeededBug::RefusalsForgotten)

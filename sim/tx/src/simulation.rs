@@ -264,6 +264,7 @@ impl Simulation {
                 .propose(self.now_us, data, ProposalOutcome::Answered);
         }
 
+        // All transfers start in the first half of the fault phase.
         for transfer in 0..self.transfers.len() {
             let at_us = self.random.below(FAULTS_US / 2);
             self.schedule_after(at_us, Event::Start(transfer));

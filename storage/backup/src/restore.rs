@@ -157,6 +157,7 @@ impl RestoreSink {
         };
         match fs::read_dir(path) {
             Ok(mut directory_entries) => {
+                // The file system's own entry does not count as content.
                 let is_used = directory_entries.any(|entry| {
                     !entry.is_ok_and(|entry| {
                         entry.file_name() == diwan_storage_runtime::OF_FILE_SYSTEM

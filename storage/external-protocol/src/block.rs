@@ -121,6 +121,7 @@ impl Block {
             });
         }
 
+        // The header fields follow the magic and the version byte. Their length was checked above.
         let mut rest = bytes.slice(MAGIC.len() + 1..covered.len());
         let mut block = Self {
             number: rest.get_u64(),
@@ -140,6 +141,7 @@ impl Block {
             block.commands.push(rest.split_to(length));
         }
 
+        // A valid block has at least one command and no trailing bytes.
         if rest.is_empty() && !block.commands.is_empty() {
             Ok((block, stored_checksum))
         } else {

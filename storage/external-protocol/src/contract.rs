@@ -627,11 +627,13 @@ where
     R: Future<Output = StoreResult<Reply>>,
 {
     let term = log.take_ownership("a").await;
+    // Each block has a distinct content and at least 100 bytes.
     let block = |number: u64| vec![number as u8; 100 + number as usize];
     for number in 0..40 {
         assert!(log.append(term, number, &block(number)).await);
     }
 
+    // The limits range from less than one block to more than the whole log.
     for (from, bytes_max) in [
         (0, 1),
         (0, 0),
@@ -742,6 +744,7 @@ where
         assert_eq!(read.as_deref(), Some(data.as_bytes()), "{snapshot} {piece}");
     }
 
+    // Chunks that were never stored must not be found.
     for (snapshot, piece) in [(1, 2), (3, 0), (2, 1), (10, 0)] {
         assert_eq!(
             log.get_chunk(snapshot, piece).await,

@@ -248,6 +248,7 @@ impl Sessions {
             |message: &str| io::Error::new(io::ErrorKind::InvalidData, message.to_owned());
         let mut sessions = Self::default();
 
+        // The sessions are preceded by their count, and so are the responses of each.
         for _ in 0..read_u32(input)? {
             let id = read_u64(input)?;
             let mut session = SessionState {

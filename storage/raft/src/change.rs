@@ -142,6 +142,7 @@ impl Raft {
             return;
         };
 
+        // A match index of 0 always counts as lagging, even if the log is shorter than the margin.
         let mut lagging = request.new_voters.iter().filter(|peer| {
             leader.match_index(peer) + margin < last || leader.match_index(peer) == 0
         });

@@ -271,6 +271,7 @@ impl Raft {
             .is_none_or(|vote| vote == from);
         let granted = is_vote_available && self.role != Role::Leader && is_log_up_to_date;
         if granted {
+            // Abandon this member's own pre-vote, so that it does not compete with the candidate.
             if self.role == Role::PreCandidate {
                 self.become_follower(request.term, None);
             }

@@ -95,6 +95,7 @@ impl Raft {
                 term,
                 leader: leader.clone(),
             };
+            // 10012 is JRaft's `ELEADERCONFLICT`: two leaders claim the same term.
             let code = ErrorCode::Other(10012);
             self.out
                 .respond_with_error(from, token, code, two_leaders.to_string());
@@ -105,6 +106,7 @@ impl Raft {
             self.become_follower(term, Some(from.clone()));
         }
         self.set_identity(sender);
+        // Another member has been elected, so the marker of a manual reset is obsolete.
         self.reset_marker = None;
         self.leader_contact = Some(self.now);
         self.reset_election_deadline();
@@ -136,6 +138,7 @@ impl Raft {
         }
 
         self.record_leader_commit(request.prev, request.committed);
+        // While a snapshot is being fetched, only heartbeats and probes are handled.
         if self.fetch.is_some() && !request.entries.is_empty() {
             self.out.respond_with_error(
                 from,
@@ -186,6 +189,7 @@ impl Raft {
         self.commit_allowed = self.commit_allowed.max(commit_limit);
         self.advance_follower_commit();
 
+        // Only the response to a probe or a heartbeat reports the end of this log.
         let last_index = request.entries.is_empty().then(|| self.log.last_index());
         let quiesced = self.quiesce_if_requested(&request);
         let response = AppendResponse {
@@ -285,6 +289,7 @@ impl Raft {
 
         // The snapshot is not needed if this member has already committed all of its entries.
         if !accepted || meta.last.index <= self.commit {
+            // A snapshot that is not needed counts as installed. A stale leader gets a rejection.
             let term = self.hard_state.term;
             let success = accepted;
             self.out

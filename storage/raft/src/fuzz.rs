@@ -234,6 +234,7 @@ impl SimulatedMember {
             }
 
             // Events of the host and its disk.
+            // The fetch succeeds for three of four byte values.
             13 => self.finish_fetch(input.next_byte() & 3 != 0),
             14 => match input.next_byte() {
                 0 => self.raft.hand_over(),
@@ -423,6 +424,7 @@ impl SimulatedMember {
                 }
             }
 
+            // A new fetch replaces the pending one.
             self.fetch = ready.fetch.or(self.fetch.take());
         }
         panic!("the member never became idle");

@@ -290,6 +290,7 @@ impl Raft {
         };
 
         for progress in &mut leader.peers {
+            // After a timeout, the follower's log is unknown, so probe it again.
             if now >= progress.times_out_at(&self.config) {
                 progress.enter_probe_state(now + self.config.heartbeat_interval, false);
             }
@@ -435,6 +436,7 @@ impl Raft {
         let Some(leader) = &mut self.leader else {
             return;
         };
+        // Committed entries no longer count against the limit on uncommitted bytes.
         while let Some((_, weight)) = leader
             .uncommitted
             .pop_front_if(|(index, _)| *index <= majority_index)

@@ -542,6 +542,7 @@ impl Raft {
                 None => {
                     self.apply.is_reading_back = true;
                     let bytes_max = self.config.apply_bytes_max;
+                    // Only durable entries can be read from disk.
                     let high = high.min(self.disk.stable);
                     self.out.read_back.push(ReadBack {
                         purpose: Purpose::Apply,

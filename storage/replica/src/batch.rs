@@ -148,6 +148,7 @@ fn decode_item(batch: &[u8], offset: &mut usize) -> Result<BatchItem, BatchError
         })?;
 
     *offset = start + HEADER_BYTES + bytes;
+    // The header starts with the class (1 byte), the token (8) and the group (8).
     Ok(BatchItem {
         is_request: class_number < REQUEST_CLASS_COUNT,
         token: Token(read_u64_at(1)),

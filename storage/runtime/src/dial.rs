@@ -181,6 +181,7 @@ impl TokenHandshake {
         };
 
         let mut frame = Vec::new();
+        // The request header declares a timeout of 1000 ms.
         let mut writer = FrameWriter::begin(
             &mut frame,
             Head::request(id, CODEC, 1000),

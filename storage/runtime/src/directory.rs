@@ -258,6 +258,7 @@ impl DataDirectory {
             });
         }
 
+        // The third line is the stage of the log. The optional lines follow in any order.
         let stage = match lines.next() {
             Some(LOG_CREATED_LINE) => LogStage::Created,
             Some(COPYING_LINE) => LogStage::Copying,
@@ -270,6 +271,8 @@ impl DataDirectory {
             .find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
 
         let log_path = path.join("wal");
+        // An empty log directory is an error only if the log was created. During a copy, the
+        // directory may be missing.
         let is_log_missing =
             !log_path.exists() || stage == LogStage::Created && is_empty_directory(&log_path);
         if is_log_missing && stage != LogStage::Copying {

@@ -160,6 +160,7 @@ fn run_disk_thread(
         let batch_started = Instant::now();
         let mut jobs = 0;
         let mut writes = 0;
+        // The batch is the first job, unless the wait has timed out, and all jobs behind it.
         for job in first_job.into_iter().chain(job_receiver.try_iter()) {
             jobs += 1;
             for (group, write) in job {
@@ -170,6 +171,7 @@ fn run_disk_thread(
 
         let flushed = queue.flush(&mut wal)?;
         let sync_started = Instant::now();
+        // The marker records the newest segment that holds durable data.
         marker.advance(wal.sync()?.segment);
         let now = Instant::now();
 
@@ -183,6 +185,7 @@ fn run_disk_thread(
             now
         };
 
+        // A batch that wrote nothing has no sync statistics. WAL statistics are sent periodically.
         let written = flushed.bytes;
         let is_stats_due = now >= next_stats_at;
         if is_stats_due {
@@ -203,6 +206,7 @@ fn run_disk_thread(
             notify(DiskEvent::Full(!was_full));
         }
 
+        // Maintenance needs a budget of twice the batch to keep the log within its space bound.
         wal.maintain(MAINTENANCE_BYTES.max(2 * written))?;
     }
 }

@@ -154,6 +154,7 @@ impl Handler for NodeHandler {
             if !node.admission.admits(caller, None) {
                 return self.reject_unauthenticated(node, &mut incoming.responder);
             }
+            // Raft retries lost messages, so a stopping node need not wait for this connection.
             incoming.responder.connection().set_may_end_any_time();
             let peer = incoming.peer();
             return node.handle_request_batch(
@@ -212,6 +213,8 @@ impl NodeHandler {
                 self.reject_address(node, incoming, NOT_AN_OPERATOR);
             }
             Ok(message) => {
+                // A message for a group on the second thread is relayed to that thread. Otherwise,
+                // admission is checked again now that the group is known.
                 if let Some(companion) = companion_for(node, &message) {
                     let from = incoming.responder.connection().remote();
                     let respond = deferred_responder(node, &message, incoming.responder);
@@ -467,6 +470,7 @@ fn read_snapshot_chunk(
     }
 
     let mut file =
+        // The name comes from the peer, so a snapshot file is opened only if it is listed.
         if let Some(size_and_name) = request.filename.strip_prefix(attachments::FILE_PREFIX) {
             attachments::open_by_size_and_name(group_directory, size_and_name)?
         } else if snapshot::listed_file_names(path)?.contains(&request.filename) {

@@ -411,6 +411,7 @@ impl Node {
             } => {
                 tracing::info!(group = hosted.name, node = %self.id, index, %configuration, "configuration committed");
                 self.watch.borrow_mut().schedule_refresh();
+                // A joint configuration is temporary, so the state machine is not notified of it.
                 if !configuration.is_joint() {
                     let names = |peers: &[PeerId]| peers.iter().map(PeerId::to_string).collect();
                     let voters = names(&configuration.peers);

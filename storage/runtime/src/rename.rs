@@ -49,6 +49,7 @@ pub fn rename<'a>(
             }));
         }
 
+        // A new configuration entry replaces the old name as the log's only member.
         let configuration_entry = Entry {
             id: LogId {
                 term: log.term(),

@@ -86,6 +86,7 @@ pub(crate) fn recover_snapshots(
         metas.push(meta.map_err(|error| corrupt(error.to_string()))?);
     }
 
+    // Older snapshots are deleted only after the newest one's metadata has been read.
     for old in &indexes[..first_kept] {
         remove_snapshot(directory, *old).map_err(to_start_error)?;
     }

@@ -129,12 +129,16 @@ impl<S: Service> Submitter<S> {
             };
 
             let has_expired = Instant::now() >= deadline;
+            // Warn only for commands that must succeed. An unavailable log is reported only after
+            // the deadline.
             if retry == RetryPolicy::Always
                 && (has_expired || !matches!(error, AttemptError::Unavailable(_)))
             {
                 tracing::warn!(why = %error, has_expired, "failed to commit a command");
             }
 
+            // A rejected attempt was not applied. Other failures may have been, so only
+            // `RetryPolicy::Always` repeats them.
             let pause = match (&error, retry) {
                 _ if has_expired => return Err(error.into()),
                 (AttemptError::Unavailable(_), _) => UNAVAILABLE_PAUSE,

@@ -60,6 +60,7 @@ pub fn fuzz_segments(data: &[u8]) {
     // The recovered entries are readable before and after maintenance, and a second recovery finds
     // the same state.
     read_all(&wal);
+    // The bound keeps the run short even if maintenance never finishes.
     for _ in 0..100 {
         let maintenance = wal
             .maintain(1 << 16)
@@ -265,6 +266,7 @@ fn build_described_segments(mut data: &[u8]) -> Vec<Vec<u8>> {
                 let index = next_number();
                 let term = next_number();
                 let bytes = next_number();
+                // The last number is the length of the record's data, which follows in the input.
                 let bytes = usize::try_from(bytes).unwrap_or_default().min(data.len());
                 let (content, rest) = data.split_at(bytes);
                 data = rest;

@@ -348,6 +348,7 @@ impl<F> LogIndex<F> {
                 if index <= group.base.index || index == u64::MAX {
                     return Err("an entry at or below the compacted index");
                 }
+                // An entry replaces the one at its index and all later ones.
                 group.truncate(index, segments);
                 if !group.entries.is_empty() && index != group.last_index() + 1 {
                     return Err("an entry that leaves a gap");
@@ -371,6 +372,7 @@ impl<F> LogIndex<F> {
             RecordTag::Compact | RecordTag::Reset => {
                 group.apply_new_base(record, location, segments)?
             }
+            // This case has returned above.
             RecordTag::Remove => {}
         }
 

@@ -315,6 +315,7 @@ impl<D: Directory> Wal<D> {
         }
 
         if batch.is_empty() {
+            // The nominal cost makes a search without results use up the caller's budget too.
             return Ok(VISITS_MAX / 16);
         }
 
@@ -373,6 +374,7 @@ impl<D: Directory> Wal<D> {
             };
         }
 
+        // A location stores only the low 32 bits of its segment's sequence number.
         let sequence = oldest.sequence as u32;
         let mut live_records = Vec::new();
         let mut bytes = crate::format::BATCH_HEADER_BYTES as u64;

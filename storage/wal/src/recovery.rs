@@ -177,6 +177,7 @@ pub(crate) fn load_segments<D: Directory>(
         let sequence = header.sequence;
         let bytes = header.segment_bytes;
         let file = Arc::new(file);
+        // Sequence number 0 marks a spare file.
         if sequence == 0 {
             files.spares.push(SpareFile { name, file, bytes });
             continue;
@@ -224,6 +225,7 @@ fn read_segment_header<F: File>(
         read.map_err(read_error(name))?;
         match SegmentHeader::decode(&bytes, offset) {
             Ok(header) => {
+                // The first valid copy counts, and the second only if it is identical.
                 matching_copies += u32::from(newest.is_none_or(|other| other == header));
                 if newest.is_none_or(|other| other.sequence < header.sequence) {
                     newest = Some(header);

@@ -53,10 +53,12 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
                 if record.index <= bounds.base.index {
                     return Err(compacted_error);
                 }
+                // `u64::MAX` is rejected because the index after it would overflow.
                 if record.index - 1 > bounds.last || record.index == u64::MAX {
                     return Err(gap_error);
                 }
                 bounds.changed_from = bounds.changed_from.min(record.index);
+                // A truncation removes the entry at its index too.
                 bounds.last = record.index - u64::from(record.tag == RecordTag::Truncate);
             }
 
@@ -95,6 +97,7 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
                 if record.index == u64::MAX {
                     return Err(gap_error);
                 }
+                // Index 0 is the start of an empty log, which has term 0.
                 if record.index == 0 && record.term != 0 {
                     return Err(Error::Term {
                         group,
@@ -106,6 +109,8 @@ pub(crate) fn validate_batch<F>(index: &LogIndex<F>, batch: &Batch) -> Result<()
 
                 bounds.base = record.point();
                 bounds.last = record.index;
+                // All stored entries are gone, so no later record can be checked against their
+                // terms.
                 bounds.changed_from = 0;
             }
             RecordTag::HardState | RecordTag::Moved => {}

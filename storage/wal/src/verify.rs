@@ -117,6 +117,7 @@ impl<F: File> Reader<F> {
             chain = Some(ChainTip::from_header(&header));
             offset += header.extent_bytes();
             on_read(header.extent_bytes());
+            // Batches after the durable position may still be incomplete, so stop there.
             if sequence == durable.segment && offset >= u64::from(durable.offset) {
                 return Ok(None);
             }

@@ -130,6 +130,7 @@ impl<D: Directory> Wal<D> {
         let segments = load_segments(&mut files, &mut recovery)?;
         let mut replayed = replay_segments(&mut files, segments, recovery)?;
 
+        // An empty log has no chain yet, and starts with segment 1.
         let chain = replayed.chain.unwrap_or(ChainTip {
             head: 1,
             ..ChainTip::default()

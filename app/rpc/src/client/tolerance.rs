@@ -103,6 +103,7 @@ impl ToleranceRule {
             let is_degraded = permille < PERMILLE_FULL;
             if abnormal && (is_degraded || degraded_count < self.degraded_max) {
                 degraded_count += usize::from(!is_degraded);
+                // The share never reaches 0, from which multiplying could not restore it.
                 return ((f64::from(permille) * self.degrade_rate) as u32).max(1);
             }
             if !abnormal && is_degraded {

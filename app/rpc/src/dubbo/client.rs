@@ -340,6 +340,7 @@ fn classify_error_response(status: u8, message: &str) -> Failure {
         return diwan_failure;
     }
 
+    // The summary is the first four lines that are not stack frames.
     let lines = message
         .lines()
         .map(str::trim)

@@ -374,6 +374,7 @@ fn spawn_health_checks(
         return ready_receiver;
     }
 
+    // The task runs on worker 0. It also ends if all receivers of the flag are dropped.
     net.workers().spawn(0, move || async move {
         let mut pending: Vec<ReadinessGate> = gates
             .into_iter()

@@ -369,6 +369,7 @@ impl ResponseReader {
             .map_err(|error| self.classify_h2_error(&error))?
             .into_parts();
         let mut fields = head.headers;
+        // Without a gRPC status, only the HTTP status describes the error.
         if head.status != StatusCode::OK && !fields.contains_key(names::STATUS) {
             let kind = if head.status == StatusCode::NOT_FOUND {
                 ErrorKind::NotFound
@@ -392,6 +393,8 @@ impl ResponseReader {
             match messages.next().await {
                 Ok(Some(message)) => deliver(self.decode_body(&message, is_exception)?).await?,
                 Ok(None) => break,
+                // If the headers already have the status, a broken stream does not change the
+                // result.
                 Err(ReadError::Stream(_)) if fields.contains_key(names::STATUS) => break,
                 Err(ReadError::Stream(error)) => return Err(self.classify_h2_error(&error)),
                 Err(error @ ReadError::Framing(diwan_wire_triple::FramingError::Truncated(_))) => {

@@ -60,6 +60,7 @@ pub(super) async fn serve_health_check(
             break Status::new(Code::NOT_FOUND, "unknown service");
         }
 
+        // Send the status only if it has changed. A failed write ends the call.
         if last_sent.replace(health) != Some(health)
             && let Err(status) = writer
                 .write(frame_message(|out| out.extend(health.encode_to_vec())))
@@ -72,6 +73,7 @@ pub(super) async fn serve_health_check(
         if method == "Check" || is_stopping {
             break Status::new(Code::OK, "");
         }
+        // Wait for the next check. A result before the timeout means that the call was cancelled.
         if let Ok(status) =
             tokio::time::timeout(WATCH_INTERVAL, writer.wait_for_cancellation()).await
         {

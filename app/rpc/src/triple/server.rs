@@ -175,6 +175,7 @@ fn accept_request(
         return;
     }
 
+    // Check the capacity first, because the writer itself counts as a request in flight.
     let has_room = connection.has_room();
     let writer = ResponseWriter::new(respond, connection, is_gzip(&head.headers));
     if !has_room {
@@ -242,6 +243,7 @@ async fn handle_request(
     let (variant, key) = requested_service(&head, interface);
 
     let entry = find_service(&dispatcher, key);
+    // The built-in health service responds unless the application provides its own.
     if entry.is_none() && interface == health::SERVICE {
         return health::serve_health_check(name, messages, writer, &dispatcher).await;
     }
@@ -308,6 +310,7 @@ async fn handle_request(
         arguments: &arguments,
         form: reply.variant.form(),
     };
+    // A request without parameter types matches any overload.
     let is_exact = |method: &MethodEntry| {
         wrapper.types.is_empty() || method.descriptor.signatures == wrapper.types
     };

@@ -260,6 +260,7 @@ impl ClientStateMachine {
                 self.servers[server].pending.remove(&id);
             }
             let timeout = self.config.request_timeout;
+            // A request that was sent may have been executed, so it gets a different error.
             let failure = if request.was_sent {
                 Failure::TimedOut(timeout)
             } else {

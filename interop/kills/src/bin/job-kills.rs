@@ -95,6 +95,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
     let location = (&*arguments.place, arguments.port);
     let config = |port| format!("[job]\nlisten = \"{}\"\n", loopback_address(port + 2));
     let mut nodes = configure_cluster("job", location, None, config)?;
+    // Each node has a range of ten ports, of which the scheduler uses the third.
     let ports = (arguments.port..).step_by(10).take(nodes.len());
     let scheduler_nodes = SchedulerNodes {
         addresses: ports.map(|port| loopback_address(port + 2)).collect(),

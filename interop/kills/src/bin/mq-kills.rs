@@ -196,6 +196,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
     runtime.block_on(replay.stop());
     check_no_file_lost(&nodes)?;
 
+    // `>> 20` converts bytes to MiB.
     let [local_mb, tiered_mb] = ["diwan_mq_segment_bytes", "diwan_mq_tiered_bytes"].map(|name| {
         nodes
             .iter()

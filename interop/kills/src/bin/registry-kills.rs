@@ -163,6 +163,7 @@ fn configure_nodes(arguments: &Arguments, network: &Network) -> Result<Vec<Node>
 fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
     let started = Instant::now();
     let mut random = Random::new(seed);
+    // Each node gets a range of ten ports.
     let ports: Vec<u16> = (0..arguments.nodes)
         .map(|node| arguments.port + 10 * node as u16)
         .collect();
@@ -189,6 +190,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
     let clients: Vec<_> = (0..arguments.clients)
         .map(|number| {
             let shared = shared.clone();
+            // Each client gets its own seed.
             let random = Random::new(seed ^ (number as u64 + 1) << 32);
             thread::spawn(move || Client::new(number, shared, random).run())
         })

@@ -212,6 +212,7 @@ impl Assessment {
             .stalled_for(now, log.durable_index, target);
         let idle = applying.max(now.saturating_sub(tracker.leader_contact_at));
 
+        // The only voter cannot be cut off from a majority.
         let is_alone = log.voters.iter().all(|voter| *voter == own_report.name);
         let makes_progress = idle < CUT_OFF_AFTER && !own_report.is_disk_hung;
         let availability = if is_removed || own_report.superseded_by.is_some() {

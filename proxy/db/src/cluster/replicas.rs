@@ -95,6 +95,7 @@ impl ReplicaGroup {
             LoadBalancer::Random => random() as usize % count,
             LoadBalancer::Weighted(weights) => {
                 let total_weight: u64 = weights.iter().copied().map(u64::from).sum();
+                // Draw a point in the total weight, and find the replica whose share contains it.
                 let mut remaining = random() % total_weight.max(1);
                 let chosen = weights.iter().position(|weight| {
                     let weight = u64::from(*weight);

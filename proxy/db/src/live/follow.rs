@@ -181,6 +181,7 @@ impl LiveConfig {
             .try_lock()
             .ok()
             .filter(|_| proxy_id == self.proxy_id());
+        // Also resume if the proxy that suspended the writes is no longer a member.
         if idle_guard.is_some() || members.iter().all(|member| member.proxy_id != proxy_id) {
             publish_transition(logs, Transition::Resume { proxy_id }).await?;
         }

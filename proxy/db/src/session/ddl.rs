@@ -236,6 +236,8 @@ impl Session {
         sql: &[u8],
         parameters: Option<&[Parameter]>,
     ) -> Result<OkPacket, CommandError> {
+        // The record is named after the statement's words, so a repetition finds it even if its
+        // whitespace differs.
         let words = sql.split(|byte| byte.is_ascii_whitespace() || *byte == b';');
         let record = DdlRecord {
             table: format!("{DDL_RECORD_PREFIX}{}", fingerprint_words(words)),

@@ -351,6 +351,7 @@ impl Session {
         };
 
         let mut outcome = if is_cancelled {
+            // 1317 is ER_QUERY_INTERRUPTED.
             Err(ServerError::new(1317, b"70100", "Query execution was interrupted").into())
         } else {
             self.join_transaction(&mut held).await

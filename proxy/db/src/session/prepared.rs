@@ -100,6 +100,7 @@ impl Session {
 
         if statements.by_id.len() >= STATEMENTS_MAX {
             let text = format!("Can't create more than {STATEMENTS_MAX} prepared statements");
+            // 1461 is ER_MAX_PREPARED_STMT_COUNT_REACHED.
             return Err(ServerError::new(1461, b"42000", text).into());
         }
 
@@ -124,6 +125,7 @@ impl Session {
         let parameters = vec![parameter.write(); placeholders];
         let too_many_placeholders = |_| {
             let text = "Prepared statement contains too many placeholders";
+            // 1390 is ER_PS_MANY_PARAM. The protocol has only 16 bits for each count.
             ServerError::new(1390, b"HY000", text)
         };
         let parameter_count = u16::try_from(parameters.len()).map_err(too_many_placeholders)?;

@@ -92,6 +92,7 @@ impl Session {
                         "setting {name} is not supported, because it would apply to only one of \
                          several connections"
                     );
+                    // 1235 is ER_NOT_SUPPORTED_YET.
                     return Err(ServerError::new(1235, b"42000", text).into());
                 }
                 Target::Session(name) if name == b"last_insert_id" || name == b"identity" => {
@@ -101,6 +102,7 @@ impl Session {
                         .map_err(|_| invalid_value_error("last_insert_id", &value))?;
                 }
                 Target::Transaction { session: false } => self.set_next_characteristics(value)?,
+                // A global variable is set on every primary.
                 Target::Global(_) => {
                     for source in self.database.primaries() {
                         self.run_on_server(source, &concat_bytes(&[b"SET ", &sql[..]]))

@@ -380,6 +380,7 @@ impl Session {
             let Err(CommandError::Recoverable(error)) = &outcome else {
                 return outcome;
             };
+            // The server may no longer be the primary, so do not reuse its connections.
             if error.number == READ_ONLY_ERROR {
                 self.discard_connections(sources);
             }

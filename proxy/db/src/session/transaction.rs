@@ -306,6 +306,7 @@ impl Session {
         if transaction.scope == TransactionScope::Lost {
             self.roll_back().await;
             let text = "rolled back: a connection of the transaction was lost";
+            // 1180 is ER_ERROR_DURING_COMMIT. SQLSTATE 40001 tells the client that it may retry.
             return CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text));
         }
 
@@ -322,6 +323,7 @@ impl Session {
             && let Some(message) = self.missing_recovery_grant()
         {
             self.roll_back().await;
+            // 1227 is ER_SPECIFIC_ACCESS_DENIED_ERROR.
             return CommitOutcome::RolledBack(ServerError::new(
                 1227,
                 b"42000",

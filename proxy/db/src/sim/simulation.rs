@@ -249,6 +249,7 @@ impl Simulation {
             let committed_count = transfer.databases.iter().filter(has_transfer).count();
             let is_atomic = committed_count == 0 || committed_count == transfer.databases.len();
             let is_committed = committed_count > 0;
+            // `transfer.is_committed` is `None` if the client did not learn the outcome.
             if !is_atomic
                 || transfer
                     .is_committed

@@ -214,6 +214,7 @@ async fn commit_prepared_branches<S: XaServer>(
             "transaction {id} is committed, but {} rolled back its branch",
             lost_sources.join(", ")
         );
+        // SQLSTATE 08007 means that the transaction's resolution is unknown.
         return CommitOutcome::Unknown(ServerError::new(ROLLED_BACK, b"08007", text));
     }
     if late_sources.is_empty() {

@@ -260,6 +260,7 @@ impl DecisionLogs {
                     open_shared_log(&logs, worker, former_owner),
                 )
                 .await;
+                // A log that could not be acquired in time is tried again by a later check.
                 (worker, opened.ok().flatten())
             });
         }

@@ -64,6 +64,7 @@ impl Forwarding<'_> {
             .as_deref()
             .filter(|transcoder| transcoder.needs_conversion(head));
 
+        // WebSocket and transcoded requests are not mirrored.
         if let Some(mirroring) = self
             .options
             .mirroring
@@ -76,6 +77,7 @@ impl Forwarding<'_> {
                 cluster,
                 body,
             );
+            // A broadcast sends only the copies, so the proxy responds itself.
             if mirroring.broadcast {
                 return Ok(local::text_response(200, String::new()));
             }
@@ -201,6 +203,7 @@ impl Forwarding<'_> {
 
         let raw_path = request.parts.raw_path();
         if let Some(path) = self.rewritten_path() {
+            // Only the path is replaced, so the query string is kept.
             head.to_mut().target.replace_range(..raw_path.len(), &path);
             head.to_mut().headers.set("x-mosn-original-path", raw_path);
         }
@@ -289,6 +292,7 @@ impl Forwarding<'_> {
             let version = self.upstream_version();
             let admission = cluster.admit_request(worker.index);
             let body = replay.body(ReaderRole::Mirror);
+            // A copy is dropped if the cluster does not admit it or the body cannot be replayed.
             let Some((permit, body)) = admission.ok().zip(body) else {
                 continue;
             };

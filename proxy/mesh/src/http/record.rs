@@ -170,6 +170,7 @@ impl Drop for RequestRecord {
         let duration = self.started.elapsed();
         let worker = self.caller.worker.index;
         let metrics = &self.caller.listener.metrics;
+        // A recorded failure counts only if the final status is an error.
         let failure = self.failure.as_ref().filter(|_| code >= 400);
 
         metrics.sub(worker, Counter::RequestActive);
@@ -182,6 +183,7 @@ impl Drop for RequestRecord {
             tracing::debug!(peer = %self.caller.connection.remote(), text = %failure.text, "request failed");
         }
 
+        // A gRPC error has HTTP status 200 and a nonzero gRPC status.
         let has_failed = code >= 500 || self.grpc_status.is_some_and(|status| status != 0);
         let record = calls::call_record(
             self.started,

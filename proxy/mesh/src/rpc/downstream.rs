@@ -209,6 +209,7 @@ pub(super) fn apply_route(
             forward.timeout(),
         );
 
+        // A broadcast sends only the copies, so the proxy ends the call itself with status 200.
         if mirroring.broadcast {
             return reject(
                 call,

@@ -405,6 +405,7 @@ impl JavaMethod {
         mut query: Map<String, Json>,
     ) -> Result<Vec<Json>, Failure> {
         let parameter_count = self.parameter_types.len();
+        // With named parameters, a request without a body takes all arguments from the query.
         let body = body.or_else(|| (!self.parameter_names.is_empty()).then(|| json!({})));
 
         // A body is an array of all arguments, an object with named arguments, or the only
@@ -412,6 +413,7 @@ impl JavaMethod {
         let arguments = match body {
             None => Vec::new(),
             Some(Json::Array(arguments)) => arguments,
+            // An exact number is represented as an object, but is not a set of named arguments.
             Some(number) if is_exact_number(&number) => vec![number],
             Some(Json::Object(mut named_arguments))
                 if self.parameter_names.len() == parameter_count =>

@@ -26,6 +26,7 @@ pub(super) fn query_arguments<'t>(
         let Some(mut class) = class_of_parameter(parameter) else {
             continue;
         };
+        // The parser replaces invalid UTF-8 with this character.
         if value.contains(char::REPLACEMENT_CHARACTER) {
             return Err(invalid_request(format!(
                 "the query parameter {name} is not UTF-8"
@@ -33,6 +34,7 @@ pub(super) fn query_arguments<'t>(
         }
 
         let repeated_error = || invalid_request(format!("the query sets {name} more than once"));
+        // Descend to the field, and create the objects that are missing on the way.
         let mut target = arguments.entry(parameter).or_insert(Json::Null);
         for field in parts {
             if target.is_null() {

@@ -227,6 +227,7 @@ impl FilteredBody {
             message.body.extend_from_slice(&data);
             message.body.len()
         });
+        // Status 413 blames the caller, so it applies only to a request.
         if buffered_bytes > BODY_BYTES_MAX {
             let cause = if side == Side::Request {
                 Cause::Status(413)

@@ -302,6 +302,7 @@ fn apply_binary_operator(
             .map(Value::Key)
             .ok_or_else(make_error),
         ".." | "..<" => expand_range(&left, &right, operator == "..<"),
+        // `+` concatenates unless both operands are numbers.
         "+" if numeric_rank(&left).is_none() || numeric_rank(&right).is_none() => {
             Ok(Value::Key(Key::Text(format!("{left}{right}"))))
         }

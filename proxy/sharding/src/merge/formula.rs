@@ -255,6 +255,7 @@ impl Operation {
                 } else {
                     i128::from(i64::MIN)..=i128::from(i64::MAX)
                 };
+                // A division never gets here, because its result is a decimal.
                 let value = match self {
                     Self::Add => left.checked_add(*right),
                     Self::Subtract => left.checked_sub(*right),

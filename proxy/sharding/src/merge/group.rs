@@ -384,6 +384,7 @@ impl Groups {
 
         for (aggregate, accumulator) in self.functions.iter().zip(group.totals) {
             let column = &self.results[aggregate.index];
+            // The average of no values is NULL. A decimal one gets the scale of its column.
             let average = |sum: SortableValue, count: i128| match sum {
                 _ if count <= 0 => SortableValue::Null,
                 SortableValue::Double(sum) => SortableValue::Double(Double(sum.0 / count as f64)),

@@ -43,6 +43,7 @@ impl Row {
                 // The first two bits of the NULL bitmap are reserved, so each column's bit is
                 // offset by two.
                 let nulls = payload.get(1..1 + (columns.len() + 9) / 8)?;
+                // The values follow the header byte and the bitmap.
                 rest = &payload[1 + nulls.len()..];
                 for (index, column) in columns.iter().enumerate() {
                     if nulls[(index + 2) / 8] & 1 << ((index + 2) % 8) != 0 {

@@ -112,6 +112,7 @@ impl Column {
         };
 
         Some(match format {
+            // A decimal is sent as text in both formats.
             _ if self.is_decimal() => SortableValue::Decimal(Decimal::read(value)?),
             Format::Text if self.is_integer() => {
                 SortableValue::Integer(std::str::from_utf8(value).ok()?.parse().ok()?)
@@ -135,6 +136,8 @@ impl Column {
                 SortableValue::Integer(decode_binary_time_micros(value)?)
             }
             Format::Binary if self.is_time() => {
+                // The full form has 11 bytes: year (2), month, day, hour, minute, second and
+                // microseconds (4). The server omits trailing fields that are zero.
                 let mut bytes = [0; 11];
                 bytes.get_mut(..value.len())?.copy_from_slice(value);
                 // The year and microseconds are little-endian. Reverse them so that byte order

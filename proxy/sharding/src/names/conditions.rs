@@ -76,6 +76,7 @@ impl<'s> NameResolver<'s, '_> {
                 if let ExpressionKind::Column(column) = &value.kind
                     && let Some(column) = self.resolve_in_block(block, column)
                 {
+                    // `true` includes the bound, as BETWEEN does.
                     self.add_constraint(column.clone(), Constraint::Low(low, true), scope);
                     self.add_constraint(column, Constraint::High(high, true), scope);
                 }

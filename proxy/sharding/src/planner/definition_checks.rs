@@ -72,6 +72,7 @@ impl PlanRequest<'_> {
         definition: &DdlStatement,
     ) -> Result<Option<Box<Guard>>, Rejection> {
         let name = definition.tables[0];
+        // With one physical table, the server itself enforces the definition.
         if self.physical_tables(name).len() < 2 {
             return Ok(None);
         }
@@ -107,6 +108,7 @@ impl PlanRequest<'_> {
             }
         }
 
+        // Only an altered table can already have rows.
         let needs_guard = definition.verb == DdlVerb::Alter && !hazards.is_empty();
         Ok(needs_guard.then(|| Box::new(self.hazard_guard(name, &hazards))))
     }

@@ -80,6 +80,7 @@ impl<'a> SessionEffects<'a> {
         let mut effects = Self::default();
         for (index, token) in lexed.tokens.iter().enumerate() {
             match token.kind {
+                // The token before a parenthesis may be the name of a function.
                 TokenKind::Sign if index > 0 && lexed.text(index) == b"(" => {
                     effects.record_call(lexed, schema, index - 1)
                 }
@@ -198,6 +199,7 @@ impl PlanRequest<'_> {
                     };
                     context.found_rows.ok_or_else(unknown)?.to_string()
                 }
+                // The count may be -1, so it is put in parentheses.
                 SessionValue::RowCount => format!("({})", context.row_count),
                 SessionValue::WarningCount => context.warning_count.to_string(),
                 SessionValue::ErrorCount => context.error_count.to_string(),
@@ -214,6 +216,7 @@ impl PlanRequest<'_> {
             ))
         };
 
+        // Each edit removes the database's name and the dot after it.
         let qualifiers = self
             .function_qualifiers()
             .map(|index| Ok(Edit::replace(self.lexed.byte_range(index, index + 2), " ")));

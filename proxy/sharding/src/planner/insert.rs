@@ -295,6 +295,7 @@ impl InsertTarget<'_, '_> {
             _ => false,
         };
 
+        // With several shards, the SELECT must supply a value for each generated column.
         if let Some(missing) = generated_columns.find(|column| {
             given_columns
                 .iter()
@@ -339,6 +340,7 @@ impl InsertTarget<'_, '_> {
                 .position(|column| column.eq_ignore_ascii_case(&key.column))
         });
         let new_keys = self.generate_keys(rows, key_index)?;
+        // As in MySQL, the insert ID is the first generated key.
         let generated_key = match new_keys.iter().flatten().next() {
             Some(Value::Integer(key)) => u64::try_from(*key).ok(),
             _ => None,
@@ -358,6 +360,7 @@ impl InsertTarget<'_, '_> {
                     "Column count doesn't match value count at row {}",
                     row_index + 1
                 );
+                // 1136 is ER_WRONG_VALUE_COUNT_ON_ROW.
                 return Err(Rejection::new(1136, b"21S01", text, ""));
             }
 

@@ -121,6 +121,7 @@ impl PlanRequest<'_> {
 
         written.push(") AS shown ");
         written.push(filter.filter(|_| !is_like).unwrap_or_default());
+        // Routines and events are sorted by database, and then by name.
         written.push(if matches!(view, "ROUTINES" | "EVENTS") {
             " ORDER BY 1, 2"
         } else {
@@ -138,6 +139,7 @@ impl PlanRequest<'_> {
             |column: &str| format!("{column} = {}", string_literal(self.database.as_bytes()));
 
         let (items, view, condition, like_column) = match kind {
+            // Only SHOW TABLES with a WHERE clause needs a query.
             InspectionKind::Tables if inspection.filter.is_some() && pattern.is_none() => {
                 let title = quote_identifier(&format!("Tables_in_{}", self.database));
                 let kind = if lexed.token_is(1, "FULL") {
@@ -203,6 +205,7 @@ impl PlanRequest<'_> {
             }
 
             InspectionKind::Databases => {
+                // The server includes the LIKE pattern in the column's title.
                 let suffix =
                     pattern.map(|pattern| format!(" ({})", String::from_utf8_lossy(pattern)));
                 let title = quote_identifier(&format!("Database{}", suffix.unwrap_or_default()));

@@ -118,6 +118,7 @@ impl Keys {
                     ));
                 };
 
+                // The epoch is a local time, so another UTC offset moves it.
                 let shift_minutes =
                     offset_minutes.map_or(0, |offset| EPOCH_OFFSET_MINUTES - offset);
                 let epoch_ms = EPOCH_MS.saturating_add_signed(i64::from(shift_minutes) * 60_000);

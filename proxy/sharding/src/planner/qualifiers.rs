@@ -119,6 +119,7 @@ impl Planner {
         // Add the databases that are not the qualifier of a table.
         match &*statement {
             Statement::Inspect(inspection) => match (inspection.database, inspection.kind) {
+                // The database is the last token of the FROM or IN clause.
                 (Some(clause), _) => qualifiers.push(qualifier_of(Some(clause.to - 1))),
                 (
                     None,

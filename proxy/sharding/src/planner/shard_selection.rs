@@ -348,6 +348,8 @@ impl<'a> PlanRequest<'a> {
             }
             if is_colocated(names, root, member_nodes) {
                 colocated_members.push(member_nodes.member);
+                // If every result row needs a row of this table too, only the shards of both can
+                // match.
                 if is_in_every_result_row(names, member_nodes.member) {
                     root_nodes.retain(|node| member_nodes.nodes.contains(node));
                 }

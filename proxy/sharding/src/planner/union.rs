@@ -106,6 +106,7 @@ impl<'a> PlanRequest<'a> {
             }
         }
 
+        // After a `*`, the position of a column is unknown, so names cannot be resolved.
         let first_branch = first_select(query).filter(|select| is_star_free(select));
         for order in &query.order {
             merge.order.push(self.union_sort_key(first_branch, order)?);

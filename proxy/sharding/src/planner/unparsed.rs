@@ -158,6 +158,8 @@ impl PlanRequest<'_> {
             });
         }
 
+        // Without a known table, only these statements and program definitions may run on the
+        // default data source.
         let is_harmless =
             lexed.token_is_any(0, &["SELECT", "SHOW", "HELP", "DO", "UNLOCK", "CALL"]);
         match common_source {
@@ -252,6 +254,7 @@ impl PlanRequest<'_> {
             Ok(Plan::new(Action::Session(Command::Nothing), Access::Read))
         } else {
             let text = format!("Can't create database '{}'; database exists", self.database);
+            // 1007 is ER_DB_CREATE_EXISTS.
             Err(Rejection::new(1007, b"HY000", text, ""))
         })
     }
@@ -277,6 +280,7 @@ impl PlanRequest<'_> {
                 return Err(lexed.syntax_error(item_start));
             }
 
+            // A table of another database keeps its qualifier.
             let is_foreign = self.name_resolver().is_in_other_database(table);
             let name_text = &lexed.sql[lexed.byte_range(
                 if is_foreign { item_start } else { table.name },

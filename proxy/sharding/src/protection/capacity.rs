@@ -70,6 +70,7 @@ impl Planner {
             let is_narrower = self
                 .stored_capacity(rule, &name)
                 .is_some_and(|capacity| column_capacity(&new_type) < capacity);
+            // A BINARY column pads shorter values with zero bytes.
             let is_padded = new_type.starts_with("binary");
             if (is_narrower || is_padded)
                 && rule

@@ -80,6 +80,7 @@ impl ProtectionAnalysis<'_> {
             }
             ExpressionKind::Call(call) => {
                 self.mark_visited([call.name]);
+                // `db.COUNT(..)` would be a stored function, not the aggregate.
                 if self.lexed.token_is(call.name, "COUNT")
                     && !self.lexed.follows(call.name, &["."])
                     && !call.window

@@ -296,6 +296,7 @@ impl ProtectionAnalysis<'_> {
                 }
             }
             if fields.known.len() > COLUMNS_MAX {
+                // 1117 is ER_TOO_MANY_FIELDS.
                 return Err(Rejection::new(1117, b"HY000", "Too many columns", ""));
             }
         }

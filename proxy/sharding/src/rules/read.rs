@@ -237,6 +237,7 @@ impl<'a> RuleReader<'a> {
                     }
                 }
                 "max-vibration-offset" if kind == "SNOWFLAKE" => {
+                    // The offset is a starting value of the key's sequence, which has 12 bits.
                     match value.parse().ok().filter(|&value: &u16| value < 4096) {
                         Some(value) => vibration_max = value,
                         None => self.report_error(

@@ -173,6 +173,7 @@ impl Parser<'_> {
 
         self.position = references_token + 1;
         let parent = self.parse_table_name()?;
+        // Without a list, the parent's columns are assumed to have the same names.
         let parent_columns = if self.next_is("(") {
             self.parse_name_list()?
         } else {

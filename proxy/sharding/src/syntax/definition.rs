@@ -114,6 +114,7 @@ impl Parser<'_> {
                 self.skip_existence_condition()?;
                 definition.names.push((self.parse_name()?, NameUse::Index));
             } else if is_change && self.accept_any(&["FOREIGN", "CONSTRAINT", "CHECK"]) {
+                // `KEY` follows only `FOREIGN`.
                 self.accept("KEY");
                 self.skip_existence_condition()?;
                 definition
@@ -198,6 +199,7 @@ impl Parser<'_> {
             inspection.filter = self.next_kind().map(|_| self.span_to_end());
         }
 
+        // The rest of the statement is left to the server.
         self.position = self.lexed.tokens.len();
         Ok(inspection)
     }

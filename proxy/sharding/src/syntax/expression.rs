@@ -288,6 +288,7 @@ impl Parser<'_> {
 
         // An ODBC escape such as `{d '2026-01-01'}`.
         if self.accept("{") {
+            // Skip the escape's type, such as `d`.
             self.position += 1;
             let value = self.parse_expression()?;
             self.expect("}")?;
@@ -299,6 +300,7 @@ impl Parser<'_> {
             return Err(self.unexpected_token());
         }
         let value = self.parse_nested(Self::parse_simple_expression)?;
+        // A negated constant gets its own kind, so that its value is still known.
         let kind = match value.kind {
             Constant(index) if is_minus => Negative(index),
             _ => Other(vec![value]),
@@ -381,6 +383,7 @@ impl Parser<'_> {
                     partition: 0..0,
                 })
             }
+            // Some reserved words are also the names of functions.
             word if is_reserved(word) && !(is_call && is_function_keyword(word)) => {
                 return Err(self.unexpected_token());
             }
@@ -433,6 +436,7 @@ impl Parser<'_> {
         }
 
         let mut names = vec![first];
+        // A column has at most three parts: `database.table.name`.
         while names.len() < 3 && self.next_is(".") && !self.lookahead_is(1, "*") {
             self.position += 1;
             names.push(self.parse_name()?);

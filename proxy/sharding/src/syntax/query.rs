@@ -77,6 +77,7 @@ impl Parser<'_> {
             } else {
                 break;
             };
+            // DISTINCT is the default, so the keyword changes nothing.
             self.accept("DISTINCT");
             let from = self.position;
             let body = self.parse_query_body()?;
@@ -174,6 +175,7 @@ impl Parser<'_> {
         if self.accept("FROM") {
             select.from = Some(self.parse_from_list()?);
         }
+        // The position is recorded even without a WHERE clause, so that one can be inserted.
         select.condition_position = self.position;
         if self.accept("WHERE") {
             select.condition = Some(self.parse_expression()?);
@@ -196,6 +198,7 @@ impl Parser<'_> {
             select.having_span = self.span_from(having_start);
         }
 
+        // A comma continues the list of windows only after `WINDOW` has started it.
         while self.accept("WINDOW") || select.windows && self.accept(",") {
             select.windows = true;
             self.parse_name()?;
@@ -289,6 +292,7 @@ impl Parser<'_> {
             } else if self.accept("INNER") || self.accept("CROSS") {
                 self.expect("JOIN")?;
             } else if !self.accept("JOIN") && !self.accept("STRAIGHT_JOIN") {
+                // No join follows, which is an error only after NATURAL.
                 return if natural {
                     Err(self.unexpected_token())
                 } else {

@@ -70,6 +70,7 @@ pub(super) async fn start_session(
     let watcher = configuration.watchers().register_client(client.clone());
     let session = Session::new(client, setup.client_version, pushes.clone(), watcher);
     let push_id = session.next_push_id();
+    // The caller has checked that the connection has no session yet.
     let _ = connection.session.set(session);
 
     // Older clients send no ability table. They do not support this acknowledgement and do not wait

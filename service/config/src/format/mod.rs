@@ -160,6 +160,7 @@ fn is_blank(text: &str) -> bool {
 /// Entities are not resolved, because they may be declared externally.
 fn check_xml(content: &str) -> Result<(), (usize, String)> {
     let mut reader = Reader::from_str(content);
+    // `<a/>` then yields a start and an end event, so it needs no case of its own.
     reader.config_mut().expand_empty_elements = true;
     let mut depth = 0_usize;
     let mut has_root = false;

@@ -44,6 +44,7 @@ impl ReportTotals {
             }
 
             let (sampled_ms, totals) = self.0.entry(resource.to_owned()).or_default();
+            // A gap of more than two intervals means that at least one report is missing.
             let was_idle = now_ms - *sampled_ms > 2 * REPORT_INTERVAL_MS;
             *sampled_ms = now_ms;
 

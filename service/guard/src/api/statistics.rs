@@ -78,6 +78,8 @@ impl InstanceTotals {
                 errors,
                 average_ms.saturating_mul(completed),
             ];
+            // A resource that was not stored for lack of capacity has no totals, so this loop is
+            // empty.
             for (total, increment) in self
                 .resources
                 .get_mut(resource)

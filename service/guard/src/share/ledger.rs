@@ -292,6 +292,7 @@ impl RuleCounter {
         let count = demand.count as u64;
         let window = &mut self.window;
         let seconds = rule.window_ms as f64 / 1_000.0;
+        // The limit is a rate, so the window's total is converted to tokens per second.
         let remaining = limit - window.sum().pass as f64 / seconds - count as f64;
 
         if remaining >= 0.0 {
@@ -303,6 +304,7 @@ impl RuleCounter {
             } else {
                 0
             };
+            // Leased tokens count as used immediately.
             window.add(Bucket {
                 pass: count + u64::from(extra),
                 ..Bucket::default()

@@ -191,6 +191,7 @@ impl ExecutorHandle<'_> {
                 });
             }
 
+            // A body that is not JSON may be a Hessian response.
             let json = serde_json::from_slice::<Value>(&body).ok();
             let hessian = json.is_none().then(|| rpc::read_response(&body)).flatten();
             let reply = hessian

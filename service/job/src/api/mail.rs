@@ -106,6 +106,7 @@ impl Mailer {
             return Ok(Self::default());
         }
 
+        // The colons in a bare IPv6 address, such as `[::1]`, do not start a port.
         let (host, port) = match server.rsplit_once(':').filter(|_| !server.ends_with(']')) {
             Some((host, port)) => (
                 host,
@@ -124,6 +125,7 @@ impl Mailer {
             SmtpTls::None => (Tls::None, 25),
         };
 
+        // `builder_dangerous` only means that the builder starts without TLS, which is set here.
         let mut transport = SmtpTransport::builder_dangerous(host)
             .port(port.unwrap_or(default_port))
             .tls(tls)

@@ -213,6 +213,8 @@ impl RunDispatcher {
         let mut last_unavailable_reason = None;
 
         loop {
+            // An earlier leader may have delivered this run, so first look for an executor that has
+            // it.
             if trigger.is_repeated
                 && let Some(executor) = Box::pin(self.find_executor_with_run(trigger)).await
             {
@@ -382,6 +384,7 @@ async fn offer_run(
     }
 
     match executor.send_run(trigger, block).await {
+        // An executor that has already queued this run has accepted an earlier attempt.
         Ok(reply) if reply.code == 200 || reply.message.contains(ALREADY_QUEUED_MARKER) => {
             OfferResult::Accepted
         }

@@ -132,6 +132,7 @@ impl Scheduler {
             // A catch-up run makes up for a past due time, after a resume or an outage.
             let is_catch_up = due_ms <= job.rare_state().start.catch_up_until_ms
                 || first_late_ms.is_some() && job.template.misfire == Misfire::FireAll;
+            // Runs that already exist for this due time are not created again.
             if !self.adopt_existing_runs(id, due_ms, output) {
                 let new_run = NewRun {
                     is_catch_up: is_catch_up && self.has_version_4(),
@@ -461,6 +462,8 @@ impl Scheduler {
             job.planned = DueTimes::default();
             job.decided_until_ms = due_ms;
             job.last_due_ms = job.last_due_ms.max(due_ms);
+            // The gap ends just before the first planned time or the current time, whichever is
+            // earlier.
             let next_ms = times.first().copied().unwrap_or(now_ms).min(now_ms);
             job.begin_gap(due_ms, Some(next_ms.saturating_sub(1)), GapReason::Missed);
         }

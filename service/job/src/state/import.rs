@@ -217,6 +217,7 @@ impl Scheduler {
         let source_id = self.has_version_4().then_some(imported.id);
 
         let job = self.job_by_name_mut(name)?;
+        // Only a job that this import has created takes the script's time from XXL-JOB.
         let is_new = job.version == 1 && job.runs == 0;
         job.update_rare_state(|rare| {
             rare.created_ms = imported.created_ms;

@@ -162,6 +162,7 @@ impl Scheduler {
         // A lost run may already have a retry. A late failure must not start a second one, and a
         // late success cancels it if possible.
         let was_retried = is_late && self.is_retried(&run, &spec, RunState::Unknown);
+        // Log versions before 4 never retry after a late result.
         let may_retry =
             !is_late || self.has_version_4() && !was_retried && self.accepts_late_retry(&run);
         let needs_retry = may_retry && self.is_retried(&run, &spec, state);

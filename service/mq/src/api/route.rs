@@ -148,6 +148,7 @@ impl MessageLog {
             }
         }
 
+        // Sorting gives the route the same order on every name server.
         if is_shared {
             route.queues.sort();
             route

@@ -165,6 +165,7 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
 
     check_in_range("mq.logs", table.logs.into(), 1, LOG_NAMES.len() as u64)?;
     check_in_range("mq.retry_brokers", table.retry_brokers.into(), 0, 8)?;
+    // `24 * 36_500` hours are 100 years.
     check_in_range("mq.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
     check_in_range(
         "mq.tier_grace_hours",

@@ -188,6 +188,7 @@ impl ObjectInventory {
                 }
                 _ => None,
             };
+            // An object is settled if this cluster owns it and any required deletion is scheduled.
             let is_settled = |object: &StoredObject| {
                 object.owner() == self.cluster
                     && (due_ms.is_none() || object.deletion_due_ms().is_some())

@@ -336,6 +336,7 @@ impl Group {
         };
 
         let mut may_have_advanced = false;
+        // A repeated request for an ordered queue gets the same messages again.
         if is_ordered && pop_state.is_repeated_by(pop) {
             queue_pop.repeat_deliveries(pop_state);
         } else if let Some(due_offsets) = queue_pop.due_offsets(pop_state) {
@@ -390,6 +391,7 @@ impl Group {
                         .min()
                 }
             }
+            // Without pop state, there is work if the start offset is unset or before the end.
             None => progress
                 .offset
                 .is_none_or(|start| start < queue.next_offset())
@@ -397,6 +399,7 @@ impl Group {
         };
 
         let due_ms = due_ms.unwrap_or(u64::MAX);
+        // A pending offset reset is also an effect.
         if due_ms <= now_ms || progress.reset.is_some() {
             Ok(())
         } else {

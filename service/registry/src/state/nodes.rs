@@ -708,6 +708,8 @@ impl Registry {
 
             // Repair from a third node only if the origin itself is unreachable. Otherwise the
             // third node may just be slightly ahead.
+            // The origin counts as unreachable after four heartbeat intervals without direct
+            // contact.
             let reachable_since = now
                 .monotonic
                 .saturating_sub(self.config.heartbeat_interval * 4);

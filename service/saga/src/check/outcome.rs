@@ -307,6 +307,7 @@ fn add_result_outcomes(task: &Task, results: &[Value], outcomes: &mut Vec<Outcom
         let (status, is_engine_error) = status_of_result(task, returned, None);
         sampled_statuses.push(status);
 
+        // A result that does not show whether the call took effect gives an outcome for each case.
         let (effects, description): (&[ActualEffect], _) = match status {
             _ if is_engine_error => (
                 &[ActualEffect::Yes, ActualEffect::No],

@@ -89,6 +89,7 @@ fn describe_misclassified_failure(
     failures.find_map(|failure| {
         let status = status_of_exception(task, &failure.exception).0;
         let is_done = matches!(status, Status::Succeeded | Status::Skipped);
+        // First case: a compensation that had no effect counts as done.
         if is_compensation && is_done && failure.effect == Effect::NoneInThisAttempt {
             return Some(format!(
                 "`{name}` has undone nothing if it {}, but that is treated as successful: map {} to UN (unknown)",
@@ -96,6 +97,7 @@ fn describe_misclassified_failure(
             ));
         }
 
+        // Second case: the effect is unknown, but the rules map it to a definite status.
         let treatment = match status {
             _ if failure.effect != Effect::Unknown => return None,
             Status::Failed if changes_data => "failed",

@@ -226,6 +226,7 @@ fn check_task_call(
         findings.push(definition.finding(Rule::Status, Some(name), message));
     }
 
+    // The remaining checks apply only to calls that change data in a saga that moves money.
     if !definition.moves_money || !(changes_data || is_compensation) {
         return;
     }

@@ -29,6 +29,7 @@ pub fn svg(machine: &Machine) -> String {
 
     let right = LEFT + BOX_WIDTH;
     let lanes = drawing.lane_columns.iter().max().map_or(0, |last| last + 1);
+    // The lanes start 24 pixels to the right of the boxes. One extra lane is the margin.
     let width = right + 24 + (lanes + 1) * LANE_WIDTH;
 
     let mut out = format!(
@@ -48,11 +49,14 @@ pub fn svg(machine: &Machine) -> String {
         let end = bottom + row.transitions.len() * TRANSITION_HEIGHT + GAP;
         let stem_x = LEFT + 20;
         if row.goes_down {
+            // The arrow ends 2 pixels before the next box.
             write_arrow(&mut out, &format!("M{stem_x} {bottom}V{}", end - 2));
         }
 
         for (index, (label, lane)) in row.transitions.iter().enumerate() {
             let y = bottom + (index + 1) * TRANSITION_HEIGHT;
+            // A label sits to the right of the stem, just above its arrow, and is cut to 58
+            // characters.
             let label = if label.is_empty() { "next" } else { label };
             let _ = writeln!(
                 out,
@@ -103,6 +107,7 @@ fn write_state_box(out: &mut String, row: &Row, top: usize) {
         Shape::Choice | Shape::Trigger | Shape::Fork => 14,
     };
 
+    // A thick border marks a state that runs another saga definition.
     let stroke = if row.shape == Shape::Machine { 3 } else { 1 };
     let _ = writeln!(
         out,
@@ -115,6 +120,7 @@ fn write_state_box(out: &mut String, row: &Row, top: usize) {
         .as_ref()
         .map(|undo| format!("  ↶ {undo}"))
         .unwrap_or_default();
+    // The baselines are 18 and 36 pixels below the top. Text is cut to fit the box.
     let x = LEFT + 16;
     let _ = writeln!(
         out,

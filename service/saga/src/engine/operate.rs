@@ -82,6 +82,7 @@ impl Step<'_> {
         }
 
         self.start_new_run(params, Operation::Forward);
+        // Unless the saga moves on, the state's next execution is a retry of this record.
         self.saga.run.retried = (!continues_after).then_some(last);
         self.saga.status = Status::Running;
         Ok(match next {

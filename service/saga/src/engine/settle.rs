@@ -107,6 +107,7 @@ impl Step<'_> {
             return self.on_assignment_error(id, &error);
         }
 
+        // An uncaught exception fails the saga. A caught one continues at its `Catch` target.
         if let (Some(exception), Some(None)) = (exception.take(), caught) {
             return self.fail(exception);
         }

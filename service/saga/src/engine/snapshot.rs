@@ -140,6 +140,7 @@ impl Sagas {
                 }
                 sagas.validate_references(saga)?;
                 sagas.by_id.insert(Arc::clone(&saga.id), saga.key);
+                // Only root sagas are indexed by business key.
                 if let (Some(business_key), None) = (&saga.business_key, saga.parent) {
                     let key = (Arc::clone(&saga.tenant), Arc::clone(business_key));
                     sagas.by_business_key.insert(key, saga.key);
@@ -153,6 +154,7 @@ impl Sagas {
             }
         }
 
+        // Comparing the lengths detects a slot that the free list contains twice.
         if empty_slots != snapshot.free.iter().copied().collect()
             || empty_slots.len() != snapshot.free.len()
         {

@@ -95,6 +95,7 @@ impl Step<'_> {
         if let Work::Script(script) = &task.work {
             return self.run_script(id, task, script, &input, element);
         }
+        // Later states can read the key from this variable.
         if let Some(key) = &business_key {
             let name = format!("{}_business_key_", state.name);
             self.saga.vars.set(&name.into(), Value::from(key.as_str()));

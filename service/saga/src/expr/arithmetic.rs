@@ -152,6 +152,7 @@ pub(super) fn apply_arithmetic<'a>(
             Operator::Plus => left_number.plus(right_number),
             Operator::Minus => left_number.minus(right_number),
             Operator::Times => left_number.times(right_number),
+            // The remaining operators are `/` and `%`.
             _ if right_number.is_zero() => return Err(EvalError::DivisionByZero),
             Operator::Divided => left_number.divided(right_number),
             _ => left_number.remainder(right_number),

@@ -44,6 +44,7 @@ impl Parser {
         };
         let word = word.clone();
 
+        // Both words name the root of the expression.
         if matches!(word.as_str(), "elContext" | "return") {
             self.take_word(&word);
             return Ok(Some((Node::Root, 1)));

@@ -275,6 +275,7 @@ pub(super) fn call_java_method<'a>(
 
     match method {
         Method::CompareTo if argument.is_null() => Some(Err(EvalError::OfNull("a comparison"))),
+        // An `Ordering` converts to -1, 0 or 1, like the result of Java's `compareTo`.
         Method::CompareTo => Some(
             compare_values(target, argument, true)
                 .map(|ordering| Cow::Owned((ordering as i8).into())),

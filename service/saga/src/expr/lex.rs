@@ -102,6 +102,7 @@ fn read_number(rest: &str, is_cel: bool) -> Result<(Token, usize), &'static str>
 
     let mut end = end_of_digits(0);
     let mut is_real = false;
+    // A dot without a following digit is not part of the number, as in `1.toString()`.
     if rest[end..].starts_with('.') && rest[end + 1..].starts_with(|c: char| c.is_ascii_digit()) {
         is_real = true;
         end = end_of_digits(end + 1);

@@ -44,6 +44,7 @@ fn collect_read_keys(node: &Node, keys: &mut BTreeSet<Arc<str>>) -> bool {
             keys.insert(Arc::clone(name));
             true
         }
+        // In an index, a bare name is the key itself: `[a]` means `['a']`.
         Node::Index { of, index } if is_root(of) => match &**index {
             Node::Name(name) => {
                 keys.insert(Arc::clone(name));

@@ -238,6 +238,8 @@ impl Service for Sagas {
         log_command(&command);
 
         let mut effects = Vec::new();
+        // The log's time is in microseconds, and the engine's in milliseconds. This calls the
+        // engine's own `apply`.
         let reply = self.apply(context.now.0 / 1_000, command, &mut effects);
 
         for effect in effects {

@@ -99,6 +99,8 @@ fn add_node(
                 state.extend(properties.map.clone());
             }
 
+            // Only the designer has a separate type for a compensation. It is an ordinary service
+            // task.
             let kind = if kind == "Compensation" {
                 "ServiceTask"
             } else {

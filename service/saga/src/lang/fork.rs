@@ -68,6 +68,7 @@ fn analyze_branches(
     let StateKind::Fork(fork) = &machine.state(id).kind else {
         return reject("the state is not a fork".into());
     };
+    // The limit of 64 nested forks bounds the recursion.
     if enclosing.contains(&id) || enclosing.len() > 64 {
         return reject("the fork contains itself or is nested too deeply".into());
     }

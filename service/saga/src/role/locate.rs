@@ -193,6 +193,7 @@ impl Locator {
                 (authority, service)
             };
             authority = if service.contains(':') { service } else { "" };
+            // Normalize the path, so that it has no empty segments and no trailing slash.
             http_prefix = Some(
                 path.split('/')
                     .filter(|part| !part.is_empty())

@@ -301,6 +301,7 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
     };
 
     let mut matches = state.locks().filter(|lock| {
+        // A row is stored as `table:key`.
         let (table, key) = lock.row.split_once(':').unwrap_or((&lock.row, ""));
         holder.is_none_or(|id| id == lock.transaction)
             && params

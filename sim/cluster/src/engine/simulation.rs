@@ -444,6 +444,7 @@ impl Simulation {
                 self.counts.add("leaderships");
                 self.mix_into_digest(epoch);
                 let first_leader = *self.leaders.entry(epoch).or_insert(node);
+                // Only the leader of the highest term counts as the latest.
                 if self.leaders.keys().next_back() == Some(&epoch) {
                     self.last_leader = node;
                 }
@@ -533,8 +534,10 @@ impl Simulation {
             node
         };
 
+        // A fault that lasts ends at one of these times, in microseconds.
         let short_end = self.now + self.random.between(50_000, 1_500_000);
         let long_end = self.now + self.random.between(500_000, 5_000_000);
+        // The number of values in each arm is the fault's weight.
         match self.random.below(11) {
             0 | 1 => {
                 self.counts.add("nodes killed");

@@ -305,6 +305,7 @@ impl Log {
                     what: reason,
                 });
             }
+            // An index in the upper half of the range is implausible, and could overflow later.
             Some(Snapshot { id, position, .. })
                 if position.next > next || position.index >= u64::MAX / 2 =>
             {

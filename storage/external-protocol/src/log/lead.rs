@@ -255,6 +255,7 @@ impl Log {
                         block,
                     })
                 }
+                // A read returns at least one block, so a limit of 1 byte fetches only this one.
                 AppendAction::Verify { .. } => {
                     self.send_request(RequestKind::Verify, |_| Request::Read {
                         from: number,

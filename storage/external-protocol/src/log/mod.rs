@@ -266,8 +266,11 @@ pub struct Status {
 /// Kind of request to the store. At most one request of each kind is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RequestKind {
+    /// Reads the log head.
     Look,
+    /// Takes over ownership of the log.
     Take,
+    /// The owner's heartbeat, which renews its lease.
     Beat,
     Resign,
     Append,

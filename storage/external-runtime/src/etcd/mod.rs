@@ -310,6 +310,8 @@ impl Etcd {
 
         // Without an owner, the revision of `head` serves as the beat.
         let (term, beat) = match &owner {
+            // The term derives from the revision that created the owner key, and each rewrite of
+            // that key is a beat.
             Some(owner) => (
                 keys.revision_to_term(owner.create_revision),
                 owner.mod_revision,
@@ -405,6 +407,7 @@ impl Etcd {
         let mut next = from;
         let mut limit = READ_BLOCKS_INITIAL;
         let mut bytes = 0;
+        // Starting at 1 avoids a division by zero if all blocks are empty.
         let mut largest = 1;
 
         loop {
@@ -419,6 +422,7 @@ impl Etcd {
                 bytes += entry.value.len();
                 largest = largest.max(entry.value.len());
                 let fits = blocks.is_empty() || bytes <= bytes_max;
+                // Stop at a gap in the block numbers, or at the size limit.
                 if entry.key != keys.block(next) || !fits {
                     return Ok(Reply::Blocks(blocks));
                 }
@@ -432,6 +436,7 @@ impl Etcd {
             // etcd cannot limit a response by size. Estimate the next limit from the largest block
             // so far.
             let blocks_that_fit = i64::try_from((bytes_max - bytes) / largest).unwrap_or(i64::MAX);
+            // The limit grows at most fourfold, because later blocks may be larger.
             limit = blocks_that_fit.clamp(1, READ_BLOCKS_MAX.min(4 * limit));
         }
     }

@@ -153,6 +153,8 @@ impl Postgres {
 
     /// Executes one request of the store protocol, as a single SQL statement.
     pub(crate) async fn call(&self, log: &str, request: Request) -> Result<Reply, Failure> {
+        // Terms are stored as `bigint`. A larger term cannot be the owner's, so its request is
+        // rejected without a query.
         let to_i64 = |number: u64| i64::try_from(number).ok();
         match request {
             Request::Look => self.read_head(log).await,
@@ -167,6 +169,8 @@ impl Postgres {
             },
 
             Request::Resign { term } => match to_i64(term) {
+                // Unlike the other updates, this one also notifies the nodes, so it returns rows
+                // instead of a row count.
                 Some(term) => self
                     .query_on_write_session(&RESIGN, &[&log, &term])
                     .await

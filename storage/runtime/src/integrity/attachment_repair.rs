@@ -207,6 +207,7 @@ impl Node {
                 outcome = DownloadOutcome::Failed;
                 continue;
             };
+            // A member that responds without a reader has no copy.
             let Some(reader) = response.reader else {
                 continue;
             };

@@ -85,6 +85,8 @@ impl Node {
         let snapshot_worker = spawn_worker("diwan-snapshots")
             .map_err(io_error("cannot start the snapshot thread"))?;
 
+        // Reader IDs and tokens start at values derived from the seed. The shifts leave room to
+        // count up without overflow.
         let first_reader = i64::try_from(options.seed >> 2).unwrap_or(1);
         let node = Rc::new(Self {
             id: options.id,

@@ -65,6 +65,8 @@ impl Node {
 
         let is_heartbeat =
             matches!(&body, diwan_storage_raft::Body::AppendRequest(append) if append.heartbeat);
+        // Entries wait for the peer's disk, and a snapshot for its whole download. The other
+        // requests need a quick response.
         let timeout = match kind {
             RequestKind::Append if !is_heartbeat => Duration::from_secs(5),
             RequestKind::Install => Duration::from_secs(300),

@@ -171,6 +171,7 @@ impl Node {
         }
 
         hosted.group.report_applied(last);
+        // A new leader starts serving only once it has applied its first entry.
         if let Some((epoch, _)) = hosted.leading_at.take_if(|(_, index)| *index <= last) {
             self.start_leading(hosted, epoch, callbacks);
         }

@@ -43,8 +43,12 @@ impl Node {
         let index = hosted.group.raft().applied_index();
         let snapshot_index = hosted.snapshots.newest_index();
         let is_busy = hosted.snapshots.is_writing || hosted.snapshots.is_loading;
+        // A corrupt snapshot at the applied index is written again.
         let is_needed = index > snapshot_index || hosted.snapshots.damaged.contains(&index);
         let meta = hosted.group.raft().snapshot_meta(index);
+        // No snapshot starts in three cases. If one is being written or loaded, the callbacks keep
+        // waiting. If the newest one is current, or Raft has no metadata for the index, they
+        // succeed now.
         let Some(meta) = meta.filter(|_| is_needed && !is_busy) else {
             if !is_busy {
                 hosted
@@ -57,6 +61,7 @@ impl Node {
         };
 
         hosted.snapshots.is_writing = true;
+        // Restart the count of log growth that triggers the next snapshot.
         hosted.snapshots.log_bytes = 0;
         let state = hosted.machine.snapshot();
         let oldest_needed = hosted.machine.oldest_needed();
@@ -123,6 +128,7 @@ impl Node {
                 }
             }
 
+            // If this snapshot has replaced a corrupt one, that file is now repaired.
             if let Ok((_, meta)) = &result
                 && hosted.snapshots.damaged.remove(&meta.last.index)
             {

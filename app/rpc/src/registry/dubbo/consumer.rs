@@ -207,6 +207,7 @@ async fn follow_service(
         if has_published {
             publish(round.records).await;
         }
+        // Replace the references of the previous round with those of this one.
         metadata_in_use.splice(.., round.metadata);
 
         let feeds = providers

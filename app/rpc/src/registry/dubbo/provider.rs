@@ -203,6 +203,7 @@ impl Registrar for DubboRegistry {
         });
         entry.register(parameters.clone());
 
+        // Dropping `running` completes `stopped`, which ends the task.
         let (running, stopped) = oneshot::channel::<()>();
         let maintained = entry.clone();
         shared.workers.spawn(0, move || async move {

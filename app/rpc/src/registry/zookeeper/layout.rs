@@ -59,6 +59,7 @@ impl FromStr for ZooKeeper {
             !matches!(name, "" | "." | "..")
                 && !name.chars().any(|character| character.is_control())
         };
+        // The root starts with `/`, so its first part is empty.
         if !root.split('/').skip(1).all(is_name) {
             return Err(problem("invalid ZooKeeper path"));
         }

@@ -506,6 +506,7 @@ impl ScratchConnection {
         &mut self,
         query: &str,
     ) -> Result<Option<Vec<String>>, BackendError> {
+        // One more row than the maximum reveals that there are too many.
         let sql = format!("{query} LIMIT {}", KEYS_MAX + 1).into_bytes();
         let statement = self.backend.prepare(&sql).await?;
         self.backend

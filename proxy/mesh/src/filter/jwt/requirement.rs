@@ -40,6 +40,7 @@ impl Requirement {
             Some(
                 requirements
                     .iter()
+                    // An empty entry is always met.
                     .map(|entry| Self::read(entry, providers).unwrap_or(Self::AllowMissingOrFailed))
                     .collect(),
             )

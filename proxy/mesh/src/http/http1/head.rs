@@ -121,6 +121,7 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
         return Err(ParseError(501, "CONNECT is not supported"));
     }
 
+    // `version` is the minor version.
     let is_http_1_0 = request.version == Some(0);
     let mut headers = collect_headers(request.headers, head_bytes);
     if headers.get_all("host").count() > 1 {
@@ -129,6 +130,7 @@ pub(super) fn parse_request(input: &mut BytesMut) -> Result<Option<ParsedRequest
     let target = to_origin_form(request.path.unwrap_or_default(), &mut headers)
         .ok_or(ParseError(400, "invalid request target"))?;
 
+    // A request that declares neither a length nor chunks has no body.
     let framing = declared_framing(&headers, is_http_1_0)?.unwrap_or(Framing::Done);
     let is_websocket = method == Method::GET
         && !is_http_1_0
@@ -205,9 +207,11 @@ pub(super) fn parse_response(
         .code
         .filter(|code| *code >= 100)
         .ok_or(ParseError(400, "invalid status"))?;
+    // `version` is the minor version.
     let is_http_1_0 = parsed.version == Some(0);
     let mut headers = collect_headers(parsed.headers, head_bytes);
     let is_websocket = status == 101 && upgrades_to_websocket(&headers);
+    // Status 101 is Switching Protocols. A body without declared framing ends with the connection.
     let framing = match status {
         101 if is_websocket => Framing::UntilClose,
         101 => {

@@ -160,6 +160,7 @@ impl Connection {
             if timer.deadline() < deadline {
                 timer.as_mut().reset(deadline);
             } else if self.wire.input.borrow().is_empty() {
+                // Without input the connection is merely idle. An incomplete head gets status 408.
                 return Poll::Ready(Err(StopReason::Close(CloseReason::Idle(
                     caller.listener.idle_timeout,
                 ))));
@@ -245,6 +246,7 @@ impl Connection {
         let mut exchange = Exchange::begin(caller);
         let response = exchange.run(head, body).await;
 
+        // Status 101 hands the connection over to WebSocket. HTTP/1.0 has no chunked encoding.
         let encoding = match response.body.length() {
             _ if response.status == 101 => BodyEncoding::UntilClose,
             _ if !has_body(&method, response.status) => BodyEncoding::Absent,
@@ -267,6 +269,7 @@ impl Connection {
             && !is_websocket
             && interim.is_none()
             && !caller.connection.is_draining();
+        // Keep-alive is the default in HTTP/1.1, so only HTTP/1.0 needs the header.
         let connection = if keep_alive {
             is_http_1_0.then_some("keep-alive")
         } else {

@@ -197,6 +197,7 @@ fn gather_body_output(
         };
 
         match (chunk, &mut *encoding) {
+            // Empty data is skipped, because a chunk of length 0 would end the body.
             (Some(Chunk::Data(data)), _) if data.is_empty() => {}
             (Some(Chunk::Data(_)), BodyEncoding::Absent) => {}
             (Some(Chunk::Data(data)), BodyEncoding::UntilClose) => out.extend_from_slice(&data),

@@ -199,6 +199,7 @@ async fn serve_stream(
 
     let mut head = hyper::Response::new(());
     *head.status_mut() = StatusCode::from_u16(response.status).unwrap_or(StatusCode::BAD_GATEWAY);
+    // `sec-websocket-accept` belongs only to the handshake of HTTP/1.1.
     *head.headers_mut() = to_header_map(&response.headers, length, &["sec-websocket-accept"]);
 
     let mut body = exchange.deliver(response.body);

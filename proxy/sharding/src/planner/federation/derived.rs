@@ -302,6 +302,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         let block = self.names.members[table.member].block;
         let reader = &self.names.blocks[block];
         let (offset, count) = self.row_window(block)?;
+        // The derived table must be the reader's only table.
         self.names.only_member(block)?;
 
         let order = &reader.query?.order;

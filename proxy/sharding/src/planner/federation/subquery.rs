@@ -116,6 +116,8 @@ impl Subquery {
             _ => None,
         };
 
+        // The text goes inside the subquery's parentheses. SQL has no empty list, so an empty
+        // result is written as a SELECT without rows.
         let text = match (self.usage, rows) {
             (SubqueryUsage::Exists, []) => "SELECT 1 FROM DUAL WHERE FALSE".to_owned(),
             (SubqueryUsage::Exists, _) => "SELECT 1".to_owned(),
@@ -574,6 +576,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             return Ok(None);
         }
 
+        // EXISTS needs at most one row.
         let Some(rows) = self
             .standalone_statement(
                 query,

@@ -366,6 +366,7 @@ impl<'s> QueryAnalysis<'_, 's> {
 
         // A `*` needs all columns, except directly inside EXISTS, which ignores the select list.
         let block = &self.names.blocks[from_member.block];
+        // The two tokens before the query are `EXISTS (`.
         let is_in_exists = block.query.is_some_and(|query| {
             query.span.from >= 2
                 && lexed.token_is(query.span.from - 2, "EXISTS")

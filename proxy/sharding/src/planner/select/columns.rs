@@ -367,6 +367,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
             );
         }
 
+        // An integer is a column position, as in `ORDER BY 2`.
         if let Some(Literal::Integer(position)) = self.request.constants().value(value) {
             return self.sort_key_at_position(position, descending);
         }

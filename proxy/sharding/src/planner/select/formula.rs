@@ -281,6 +281,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
         if has_prefix("NOT") || has_prefix("!") {
             return Some(not(self.translate_expression(item, scope)?));
         }
+        // `-x` is computed as `0 - x`.
         let zero = Formula::Constant(Some("0".to_owned()));
         has_prefix("-").then(|| {
             Some(binary_formula(

@@ -23,6 +23,7 @@ impl<'r> MergeBuilder<'r, '_, '_> {
 
         let has_name = |name: &str| self.names.lexed.token_is(call.name, name);
         let is_plain = call.is_plain && !call.window && (call.star || call.arguments.len() == 1);
+        // GROUP_CONCAT is handled first, because it may have several arguments and a SEPARATOR.
         if has_name("GROUP_CONCAT") && !call.distinct {
             return self
                 .concat_separator(call)

@@ -87,6 +87,7 @@ pub(super) fn plan_merge<'s>(
         () if select.rollup => Some("WITH ROLLUP"),
         () if select.calc_found_rows => Some("SQL_CALC_FOUND_ROWS"),
         () if select.windows => Some("WINDOW"),
+        // MySQL may pass the order of a derived table on to the result, while MariaDB ignores it.
         () if !request.planner.is_mariadb && inherits_order(names, *block) => {
             Some("the order of a derived table")
         }
@@ -355,6 +356,7 @@ impl MergeBuilder<'_, '_, '_> {
         let all_values = select.values().chain(&select.having);
         let mut all_values = all_values.chain(self.query.order.iter().map(|order| &order.value));
         let has_distinct = all_values.any(|value| has_distinct_aggregate(lexed, value));
+        // `values` leaves out the `*` items, so the difference is their number.
         plain_count += select.items.len() - select.values().count();
         // With a DISTINCT aggregate, the shards may return no row to supply a constant's value.
         plain_count += if has_distinct { constant_count } else { 0 };

@@ -43,6 +43,7 @@ pub(super) async fn pause_or_resume_all(jobs: Jobs, call: ApiRequest) -> Reply<A
     if let Some(from_ms) = from {
         check_resume_time(&jobs, from_ms).await?;
     }
+    // The list of jobs must include every change that has been committed.
     if !jobs.host.read_barrier(SUBMIT_TIMEOUT).await {
         return Err(ApiError::unavailable("the scheduler has no leader"));
     }

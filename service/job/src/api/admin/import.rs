@@ -229,6 +229,7 @@ fn validate_import(
     for group in &groups {
         let checked =
             check_identity("group", group.id, &group.app).and_then(|()| check_group(group));
+        // `{:.100}` shortens an overlong name in the error message.
         checked.map_err(prefix_error(format!(
             "group {} ({:.100})",
             group.id, group.app

@@ -285,6 +285,7 @@ pub(super) async fn add_job(call: &WebCall) -> Result<Value, ApiError> {
 
     let name = job_name(&spec.description).unwrap_or_else(|| "job".to_owned());
     check_job(&name, &spec)?;
+    // A job without a schedule cannot be started.
     let starts = call.form.number::<i32>("triggerStatus")? == Some(1)
         && spec.schedule != Schedule::default();
     if starts {

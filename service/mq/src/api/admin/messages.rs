@@ -194,6 +194,7 @@ async fn tail_log(
     if let Some(after) = after.filter(|after| !after.is_empty()) {
         let after: Result<Vec<u64>, _> = after.split(',').map(str::parse).collect();
         next_offsets = after.map_err(ApiError::invalid)?;
+        // A queue that was added after the cursor was issued starts at offset 0.
         next_offsets.resize(end_offsets.len(), 0);
     } else if let Some(from_ms) = query.from_ms {
         for (queue, offset) in (0..).zip(&mut next_offsets) {

@@ -86,6 +86,7 @@ pub(super) async fn run_registrar(messages: MessageLog, address: String) {
 
         let started_at = Instant::now();
         let current_fingerprint = registrar.fingerprint();
+        // The more the fingerprint costs to compute, the less often it is polled.
         let pause =
             (started_at.elapsed() * POLL_COST_FACTOR).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
         let is_closed = registrar

@@ -127,6 +127,7 @@ impl MessageLog {
             if selection.matches.len() == matches_max || Instant::now() >= deadline {
                 break;
             }
+            // Cached messages are read without waiting, so let other tasks run.
             tokio::task::coop::consume_budget().await;
         }
         Ok(selection)

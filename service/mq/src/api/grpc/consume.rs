@@ -145,6 +145,8 @@ async fn pop_messages(
         hide_ms,
         from_first: false,
         renews: request.auto_renew,
+        // The attempt's checksum identifies a repeated request. 0 means that there is no attempt
+        // ID.
         attempt: attempt.map_or(0, |attempt| u64::from(state::checksum(&attempt))),
         is_ordered: false,
         id: 0,

@@ -127,6 +127,7 @@ pub(super) fn from_proto(
         return reject(Code::MessageBodyTooLarge, &reason);
     }
 
+    // A digest of an unsupported type is not checked.
     if let Some(claimed) = &system.body_digest
         && let Some(computed) = compute_digest(claimed.r#type(), &message.body)
         && !computed.eq_ignore_ascii_case(&claimed.checksum)
@@ -152,6 +153,7 @@ pub(super) fn from_proto(
     let is_half = system.message_type() == MessageType::Transaction;
     if is_half {
         properties.set(key::TRANSACTION, "true");
+        // The gRPC protocol has no producer groups, so the topic is used as the group.
         properties.set(key::PRODUCER_GROUP, &*topic);
         if let Some(immunity) = &system.orphaned_transaction_recovery_duration {
             properties.set(
@@ -224,6 +226,7 @@ fn add_system_properties(
 
     properties.set(key::UNIQUE_ID, &*system.message_id);
     if let Some(tag) = &system.tag {
+        // A tag expression separates its tags with `||`, so a tag must not contain `|`.
         if tag.trim().is_empty() || tag.contains('|') || tag.contains(char::is_control) {
             return reject(
                 Code::IllegalMessageTag,

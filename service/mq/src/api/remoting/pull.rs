@@ -85,6 +85,7 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
     // A client sends a negative offset to start at the beginning of the queue.
     let offset: i64 = request.parse_field("queueOffset")?;
     let mut offset = u64::try_from(offset).unwrap_or(0);
+    // The request's timeout applies only if its suspend flag is set.
     let wait: u64 = request.parse_field_or("suspendTimeoutMillis", 15_000)?;
     let wait = match sys_flag & FLAG_SUSPEND {
         0 => Duration::ZERO,

@@ -82,6 +82,7 @@ fn build_message(
 
     Ok(ProducedMessage {
         topic: header.topic.clone(),
+        // A negative number means that the producer has not chosen a queue.
         queue: u32::try_from(header.queue).ok(),
         flag,
         sys_flag: if is_half {

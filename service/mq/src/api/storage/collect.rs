@@ -71,6 +71,7 @@ impl MessageLog {
         }
 
         let state = Arc::new(self.frozen_state());
+        // While these inputs are unchanged, a pass runs only once per retry interval.
         let inputs = (
             state.last_applied_index(),
             state.first_unwritten().copied(),
@@ -97,6 +98,7 @@ impl MessageLog {
             ))
         })
         .await?;
+        // The pause grows with the duration of the scan, up to 30 s.
         let pause = PASS_INTERVAL
             .max(started.elapsed() * PAUSE_PER_SCAN)
             .min(PASS_TIME_MAX * 6);
@@ -132,6 +134,7 @@ impl MessageLog {
             pass.rewrite_sparse_files(&mut collector.examined).await?;
         }
 
+        // A pass that ran out of time continues immediately, unless the tier is failing.
         let has_more = Instant::now() >= pass.deadline && collector.tier_failed.is_none();
         Ok(if has_more { Duration::ZERO } else { pause })
     }

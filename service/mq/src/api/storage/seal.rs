@@ -151,6 +151,7 @@ impl MessageLog {
             // Entries that are not commands, such as changes of membership, are skipped.
             let entries = (first..=segment.last).filter_map(|index| {
                 let entry = log.read(index).transpose()?;
+                // The log's time is in microseconds.
                 Some(entry.map(|(time, data)| LogEntry {
                     index,
                     stored_ms: state.stored_ms(index, time.0 / 1_000),

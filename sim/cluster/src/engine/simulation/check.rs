@@ -50,6 +50,7 @@ impl Simulation {
         for node in 0..NODES {
             let process = self.nodes[node].process.as_ref();
             let index = process.map_or(0, |state| state.log.status().position.index);
+            // A node may lag by up to 200 entries.
             if index + 200 < last_index {
                 self.record_violation(format!(
                     "node {node} has applied only up to index {index} after the fault-free \

@@ -93,6 +93,7 @@ pub(super) fn route_by_tag(
     // The tag `a|b` falls back to the group `a`.
     let parent = |tag: &&'_ str| -> Option<usize> { tag.rfind('|').filter(|_| !is_forced) };
     let levels = std::iter::successors(Some(tag), |level| Some(&level[..parent(level)?]));
+    // A group without addresses counts only if a candidate belongs to it.
     let is_defined = |group: &&TagGroup| {
         !group.addresses.is_empty()
             || candidates

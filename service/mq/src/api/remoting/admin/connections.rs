@@ -234,6 +234,7 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
             queue_data.push(Record {
                 physic_offset: position.offset(),
                 physic_size: message.message.bytes,
+                // In RocketMQ's index, the tag code is the Java hash of the tag.
                 tags_code: java_string_hash(message.tag().unwrap_or_default()),
                 eval: filter.is_some_and(|filter| filter.matches(&message.properties)),
             });
