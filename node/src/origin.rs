@@ -10,7 +10,11 @@ use std::path::Path;
 const FILE: &str = "created-by";
 
 /// Records `version` if this start has created the directory. Returns true if there is no record.
-pub(crate) fn is_upgraded(data: &Path, is_new: bool, version: &str) -> io::Result<bool> {
+pub(crate) fn record_and_detect_upgrade(
+    data: &Path,
+    is_new: bool,
+    version: &str,
+) -> io::Result<bool> {
     let path = data.join(FILE);
     if is_new {
         let mut file = File::create(&path)?;

@@ -311,12 +311,12 @@ impl SpanContext {
         }
     }
 
-    pub(crate) fn details(&self) -> Option<&CallDetails> {
+    pub(crate) fn call_details(&self) -> Option<&CallDetails> {
         self.details.get().map(|details| &**details)
     }
 
     /// Stores the call details, which are available once the call has ended.
-    pub(crate) fn set_details(&self, details: Option<Box<CallDetails>>) {
+    pub(crate) fn set_call_details(&self, details: Option<Box<CallDetails>>) {
         if let Some(details) = details {
             let _ = self.details.set(details);
         }

@@ -71,7 +71,7 @@ impl DigestFormatter {
         }
 
         let unmeasured = CallDetails::default();
-        let measured = ended.context.details();
+        let measured = ended.context.call_details();
         let details = measured.unwrap_or(&unmeasured);
         let is_server = ended.kind == Kind::Server;
         let ms = |ns: u64| ns / 1_000_000;

@@ -388,7 +388,7 @@ mod tests {
             deserialization: micros(2_051_703),
             ..CallDetails::here("sync")
         };
-        ended.context.set_details(Some(details.into()));
+        ended.context.set_call_details(Some(details.into()));
         ended
     }
 

@@ -343,7 +343,7 @@ impl SpanEnd {
 
     /// Converts to the public representation of an ended span.
     pub(crate) fn into_ended(self, context: Arc<SpanContext>) -> Ended {
-        context.set_details(self.details);
+        context.set_call_details(self.details);
         let [service, method] = match self.names {
             SpanName::Call(names) => names,
             SpanName::Shared(name) => [name.clone(), name],

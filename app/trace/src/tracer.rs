@@ -271,7 +271,7 @@ impl Tracer {
     /// Reports an ended span with additional details for the digest logs.
     pub fn ended_in_detail(&self, span: Ended, details: Option<Box<CallDetails>>) {
         if span.context.number == 0 || self.0.rings.is_none() {
-            span.context.set_details(details);
+            span.context.set_call_details(details);
             return self.0.push_overflow_span(span);
         }
 

@@ -39,7 +39,7 @@ fn only_conditions_that_a_gap_can_satisfy_are_at_risk() {
 }
 
 #[test]
-fn the_period_includes_offsets_subqueries_and_recording_rules() {
+fn lookback_period_includes_offsets_subqueries_and_recording_rules() {
     for (query, minutes) in [
         ("x", 5),
         ("rate(x[1m]) / rate(x[1m] offset 1h)", 61),

@@ -130,7 +130,7 @@ pub(crate) async fn collect_cluster_status(
     let verdict = match stop_reason {
         Some(reason) => {
             // The missing leaders are only a consequence.
-            problems.retain(|trouble| !trouble.ends_with(NO_LEADER));
+            problems.retain(|problem| !problem.ends_with(NO_LEADER));
             format!("Stopped: {reason}")
         }
         None => summarize_health(&rows, &members, &problems),
@@ -191,7 +191,7 @@ async fn examine_own_node(
 
     if let Some(fence) = monitor.own_report().describe_fence() {
         stop_reason = Some("this node is no longer a member of the cluster");
-        problems.retain(|trouble| *trouble != fence);
+        problems.retain(|problem| *problem != fence);
         problems.insert(0, fence);
     }
 

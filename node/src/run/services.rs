@@ -72,7 +72,7 @@ pub(super) fn role_context(
     node: &NodeHandle,
 ) -> Result<Node, ServeError> {
     let storage = &local.storage;
-    let is_upgraded = origin::is_upgraded(&storage.data, local.is_new, local.version)
+    let is_upgraded = origin::record_and_detect_upgrade(&storage.data, local.is_new, local.version)
         .map_err(io_error("data directory"))?;
 
     Ok(Node {

@@ -124,7 +124,7 @@ impl Cluster {
         let primaries = self.primaries();
         let status = |source: usize| {
             let health = self.health(source);
-            let lag = health.observed().lag;
+            let lag = health.lock_observed_state().lag;
             DatabaseStatus {
                 name: self.settings.sources[source].name.clone(),
                 is_up: health.is_up(),
@@ -155,7 +155,12 @@ impl Cluster {
 
     /// Returns the proxy's report to the log store. It uses the results of the last health checks.
     pub(crate) fn build_report(&self, name: &str, epoch: u64) -> ProxyReport {
-        let prepared = |source: usize| (source, self.health(source).observed().unresolved.clone());
+        let prepared = |source: usize| {
+            (
+                source,
+                self.health(source).lock_observed_state().unresolved.clone(),
+            )
+        };
         let open = self.open_transactions(self.primaries().into_iter().map(prepared));
         let unfinished = open.into_iter().filter(|open| !open.databases.is_empty());
 

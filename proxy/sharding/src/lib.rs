@@ -50,7 +50,7 @@ pub use planner::{
 };
 pub use privileges::Denial;
 pub use protection::{Backfill, Protected, ResultRules, ValueError, ValueRule};
-pub use rewrite::Written;
+pub use rewrite::RewrittenStatement;
 pub use route_template::{RouteTemplate, TextSettings};
 pub use rules::{Diagnostic, Options, Rules};
 pub use schema::{NAMES_QUERY, SCHEMA_QUERY, Schema};

@@ -27,15 +27,15 @@ pub(crate) enum EditPart {
 
 /// A rewritten statement and its parameters.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Written {
+pub struct RewrittenStatement {
     /// SQL text in the client's encoding.
     pub sql: Vec<u8>,
     /// One argument for each `?` in `sql`.
     pub parameters: Vec<Argument>,
 }
 
-impl Written {
-    pub(crate) fn push(&mut self, text: impl AsRef<[u8]>) {
+impl RewrittenStatement {
+    pub(crate) fn push_sql(&mut self, text: impl AsRef<[u8]>) {
         self.sql.extend_from_slice(text.as_ref());
     }
 
@@ -144,8 +144,12 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Rewrites a byte range of the statement for a shard.
-    pub(crate) fn write(&self, range: Range<usize>, tables: PhysicalNames<'_>) -> Written {
-        let mut written = Written::default();
+    pub(crate) fn write(
+        &self,
+        range: Range<usize>,
+        tables: PhysicalNames<'_>,
+    ) -> RewrittenStatement {
+        let mut written = RewrittenStatement::default();
 
         // Skip a leading hint together with the whitespace after it.
         let start = match self.lexed.hints.first() {
@@ -166,7 +170,7 @@ impl<'a> Rewriter<'a> {
         &self,
         range: Range<usize>,
         tables: PhysicalNames<'_>,
-        written: &mut Written,
+        written: &mut RewrittenStatement,
     ) {
         written.sql.reserve(range.len() + 64);
         self.copy_with_edits(range, &self.edits, tables, written);
@@ -179,7 +183,7 @@ impl<'a> Rewriter<'a> {
         range: Range<usize>,
         edits: &[Edit],
         tables: PhysicalNames<'_>,
-        written: &mut Written,
+        written: &mut RewrittenStatement,
     ) {
         let mut offset = range.start;
         let first = edits.partition_point(|edit| edit.range.start < range.start);
@@ -218,7 +222,7 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Copies a byte range unchanged, along with its parameters.
-    fn copy_unchanged(&self, range: Range<usize>, written: &mut Written) {
+    fn copy_unchanged(&self, range: Range<usize>, written: &mut RewrittenStatement) {
         written.sql.extend(&self.lexed.sql[range.clone()]);
         let start = |&token: &usize| self.lexed.tokens[token].range().start;
         let parameters = &self.lexed.parameters;

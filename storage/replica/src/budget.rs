@@ -32,7 +32,7 @@ impl Default for Limits {
 /// Resource usage of one group, or of all groups together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the fields are documented in Limits")]
-pub struct Held {
+pub struct ResourceUsage {
     pub cache_bytes: usize,
     pub uncommitted_bytes: usize,
     pub proposals: usize,
@@ -43,8 +43,8 @@ pub struct Held {
 #[derive(Debug)]
 pub struct Budget {
     limits: Limits,
-    groups: Vec<Held>,
-    total: Held,
+    groups: Vec<ResourceUsage>,
+    total: ResourceUsage,
     /// Total number of log entries above which the next snapshot is triggered.
     snapshot_threshold: usize,
 }
@@ -54,14 +54,14 @@ impl Budget {
     pub fn new(limits: Limits, groups: usize) -> Self {
         Self {
             limits,
-            groups: vec![Held::default(); groups],
-            total: Held::default(),
+            groups: vec![ResourceUsage::default(); groups],
+            total: ResourceUsage::default(),
             snapshot_threshold: limits.log_entries_max,
         }
     }
 
     /// Updates the usage of the group at index `index`.
-    pub fn set_usage(&mut self, index: usize, usage: Held) {
+    pub fn set_usage(&mut self, index: usize, usage: ResourceUsage) {
         let previous = std::mem::replace(&mut self.groups[index], usage);
         let total = &mut self.total;
         total.cache_bytes = total.cache_bytes - previous.cache_bytes + usage.cache_bytes;
@@ -75,7 +75,7 @@ impl Budget {
     }
 
     /// Returns the total usage of all groups.
-    pub fn total(&self) -> Held {
+    pub fn total(&self) -> ResourceUsage {
         self.total
     }
 
@@ -150,9 +150,9 @@ mod tests {
 
         let mut budget = Budget::new(limits, caches.len());
         for (index, cache_bytes) in caches.iter().enumerate() {
-            let usage = Held {
+            let usage = ResourceUsage {
                 cache_bytes: *cache_bytes,
-                ..Held::default()
+                ..ResourceUsage::default()
             };
             budget.set_usage(index, usage);
         }
@@ -182,9 +182,9 @@ mod tests {
         let mut budget = Budget::new(limits, 2);
 
         let set = |budget: &mut Budget, index, log_entries| {
-            let usage = Held {
+            let usage = ResourceUsage {
                 log_entries,
-                ..Held::default()
+                ..ResourceUsage::default()
             };
             budget.set_usage(index, usage);
             budget.longest_log()
@@ -208,10 +208,10 @@ mod tests {
         };
         let mut budget = Budget::new(limits, 2);
 
-        let usage = |uncommitted_bytes, proposals| Held {
+        let usage = |uncommitted_bytes, proposals| ResourceUsage {
             uncommitted_bytes,
             proposals,
-            ..Held::default()
+            ..ResourceUsage::default()
         };
 
         assert!(

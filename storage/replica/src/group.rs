@@ -8,7 +8,7 @@ use diwan_storage_raft::{
     Entry, Event, LogId, Outgoing, ProposeError, Raft, ReadBack, Role, Time, Write,
 };
 
-use crate::budget::Held;
+use crate::budget::ResourceUsage;
 use crate::outcome::{Outcome, ReadOutcome};
 
 /// A proposal that has no outcome after this long is reported as unknown.
@@ -170,8 +170,8 @@ impl Group {
     }
 
     /// Returns the group's resource usage.
-    pub fn resource_usage(&self) -> Held {
-        Held {
+    pub fn resource_usage(&self) -> ResourceUsage {
+        ResourceUsage {
             cache_bytes: self.raft.cache_memory(),
             uncommitted_bytes: self.raft.uncommitted_bytes(),
             proposals: self.proposals.len(),

@@ -39,7 +39,7 @@ pub mod store;
 mod throttle;
 pub mod wire;
 
-pub use budget::{Budget, Held, Limits};
+pub use budget::{Budget, Limits, ResourceUsage};
 pub use group::{CommittedEntry, Group, GroupReady, PROPOSAL_TIMEOUT};
 pub use hard_state::companion_group_id;
 pub use liveness::Liveness;

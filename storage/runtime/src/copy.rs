@@ -252,7 +252,7 @@ impl Node {
             let required_objects = hosted.machine.required_objects();
 
             let snapshots = &mut hosted.snapshots;
-            let offered = snapshots.offered().map(|meta| meta.last);
+            let offered = snapshots.snapshot_to_offer().map(|meta| meta.last);
             // If the state refers to log entries, use the snapshot only if the log starts after it.
             // Otherwise the copy would lack those entries.
             let offered =

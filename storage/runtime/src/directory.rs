@@ -183,7 +183,7 @@ pub(crate) struct DataDirectory {
     path: PathBuf,
     node: String,
     stage: LogStage,
-    has_entries: bool,
+    has_entries_log: bool,
     /// Name of a cluster restored from a backup. It distinguishes the members from those of the old
     /// cluster.
     cluster: Option<String>,
@@ -265,7 +265,7 @@ impl DataDirectory {
             _ => LogStage::New,
         };
         let rest: Vec<&str> = lines.collect();
-        let has_entries = rest.contains(&ENTRIES_CREATED_LINE);
+        let has_entries_log = rest.contains(&ENTRIES_CREATED_LINE);
         let cluster = rest
             .iter()
             .find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
@@ -283,7 +283,7 @@ impl DataDirectory {
             path: path.to_owned(),
             node: node.to_owned(),
             stage,
-            has_entries,
+            has_entries_log,
             cluster: cluster.map(str::to_owned),
             _lock: lock,
         })
@@ -297,7 +297,7 @@ impl DataDirectory {
             path: path.to_owned(),
             node: node.to_owned(),
             stage: LogStage::New,
-            has_entries: false,
+            has_entries_log: false,
             cluster: None,
             _lock: lock,
         };
@@ -314,7 +314,7 @@ impl DataDirectory {
     /// necessary.
     pub(crate) fn entries_directory(&self) -> Result<PathBuf, DirectoryError> {
         let path = self.path.join(ENTRIES_DIRECTORY);
-        if self.has_entries && (!path.exists() || is_empty_directory(&path)) {
+        if self.has_entries_log && (!path.exists() || is_empty_directory(&path)) {
             return Err(DirectoryError::LogGone(self.path.clone()));
         }
         let created = create_durably(&path);
@@ -327,7 +327,7 @@ impl DataDirectory {
 
     /// Records that the log for retained entries has been created.
     pub(crate) fn mark_entries_created(&mut self) -> Result<(), DirectoryError> {
-        if !std::mem::replace(&mut self.has_entries, true) {
+        if !std::mem::replace(&mut self.has_entries_log, true) {
             self.write_identity()?;
         }
         Ok(())
@@ -336,11 +336,11 @@ impl DataDirectory {
     /// Records that the log for retained entries was copied. [`DataDirectory::mark_log_created`]
     /// persists this.
     pub(crate) fn mark_entries_copied(&mut self) {
-        self.has_entries = true;
+        self.has_entries_log = true;
     }
 
-    pub(crate) fn has_entries(&self) -> bool {
-        self.has_entries
+    pub(crate) fn has_entries_log(&self) -> bool {
+        self.has_entries_log
     }
 
     pub(crate) fn cluster(&self) -> Option<&str> {
@@ -385,7 +385,7 @@ impl DataDirectory {
             LogStage::Created => lines.push(LOG_CREATED_LINE.to_owned()),
             LogStage::Copying => lines.push(COPYING_LINE.to_owned()),
         }
-        if self.has_entries {
+        if self.has_entries_log {
             lines.push(ENTRIES_CREATED_LINE.to_owned());
         }
         if let Some(cluster) = &self.cluster {

@@ -40,7 +40,7 @@ impl Node {
         if hosted.snapshots.is_offered_damaged() {
             return hosted.group.raft_mut().snapshot_refused(peer);
         }
-        let Some(meta) = hosted.snapshots.offered().cloned() else {
+        let Some(meta) = hosted.snapshots.snapshot_to_offer().cloned() else {
             hosted.group.raft_mut().snapshot_refused(peer);
             return self.take_snapshot(group_index, hosted);
         };

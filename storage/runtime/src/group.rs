@@ -7,7 +7,7 @@ use bytes::Bytes;
 use diwan_storage_log::StateMachine;
 use diwan_storage_log::provider::{Applier, Clocks, EnvelopeWriter, Proposed, Read};
 use diwan_storage_raft::{ChangeError, Configuration, Time};
-use diwan_storage_replica::{Group, Held};
+use diwan_storage_replica::{Group, ResourceUsage};
 use diwan_storage_wal::GroupId;
 
 use crate::admission::JraftAddress;
@@ -145,10 +145,10 @@ impl HostedGroup {
 
     /// Returns the resource usage that counts against the node's budget. Retained entries are
     /// excluded, because a snapshot would not remove them.
-    pub(crate) fn resource_usage(&self) -> Held {
+    pub(crate) fn resource_usage(&self) -> ResourceUsage {
         let usage = self.group.resource_usage();
         if self.snapshots.keeps_entries {
-            Held {
+            ResourceUsage {
                 log_entries: 0,
                 ..usage
             }

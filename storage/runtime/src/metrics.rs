@@ -9,7 +9,7 @@ use diwan_core_metrics::{Histogram, HistogramState};
 use diwan_storage_log::LogTime;
 use diwan_storage_log::provider::Versions;
 use diwan_storage_raft::{PeerId, Status};
-use diwan_storage_replica::Held;
+use diwan_storage_replica::ResourceUsage;
 
 use crate::disk::SyncStats;
 
@@ -45,7 +45,7 @@ pub struct NodeMetrics {
     /// Number of outbound token handshakes that failed.
     pub hellos_failed: u64,
     /// Total resource usage of all groups.
-    pub held: Held,
+    pub held: ResourceUsage,
     /// Number of times that entry caches were trimmed to fit the node's memory limit.
     pub cache_trims: u64,
     /// Number of fetched snapshots with a wrong checksum.

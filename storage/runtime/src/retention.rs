@@ -49,12 +49,12 @@ const OLDER_MAX: usize = 8;
 
 impl SnapshotState {
     /// Returns the snapshot to offer to members that cannot catch up from the log.
-    pub(crate) fn offered(&self) -> Option<&SnapshotMeta> {
+    pub(crate) fn snapshot_to_offer(&self) -> Option<&SnapshotMeta> {
         self.older.first().or(self.newest.as_ref())
     }
 
     pub(crate) fn is_offered_damaged(&self) -> bool {
-        self.offered()
+        self.snapshot_to_offer()
             .is_some_and(|meta| self.damaged.contains(&meta.last.index))
     }
 
@@ -109,7 +109,7 @@ impl SnapshotState {
         }
 
         base_position?;
-        self.offered().map(|meta| (meta.last.index, 0))
+        self.snapshot_to_offer().map(|meta| (meta.last.index, 0))
     }
 
     /// Returns the last index in the newest snapshot, or 0 if there is none.

@@ -141,7 +141,7 @@ impl Stopped {
     }
 
     fn from_directory(directory: DataDirectory) -> Result<Self, StartError> {
-        let entries = if directory.has_entries() {
+        let entries = if directory.has_entries_log() {
             Some(RecoveredWal::open(directory.entries_directory()?)?)
         } else {
             None

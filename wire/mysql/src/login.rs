@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tls_request_is_a_prefix_of_the_handshake_response() {
+    fn only_a_short_login_with_the_tls_flag_is_a_tls_request() {
         let login = Login {
             capabilities: Capabilities::TLS,
             user: b"ann".to_vec(),

@@ -88,7 +88,7 @@ pub(super) struct RetryState {
 }
 
 type Entries = Vec<(String, String)>;
-type Encoded = Result<Vec<u8>, String>;
+type EncodedArguments = Result<Vec<u8>, String>;
 
 impl ConsumerState {
     pub(super) fn new(
@@ -117,7 +117,7 @@ impl ConsumerState {
             .prepare_typed_call(method, hessian, &content, options, false)
             .map_err(failed)?;
 
-        let decoders = Decoders::typed(&method.codecs, self.options.hessian);
+        let decoders = Decoders::from_codecs(&method.codecs, self.options.hessian);
         self.call(&outgoing, &decoders)
             .await
             .map_err(failed)?
@@ -740,7 +740,7 @@ fn argument_encoders<'a, A: Sync, T, E>(
     arguments: &'a A,
 ) -> (
     Option<impl Fn(&mut Encoder<'_>) + Sync + 'a>,
-    impl Fn(u8) -> Option<Encoded> + Sync + 'a,
+    impl Fn(u8) -> Option<EncodedArguments> + Sync + 'a,
 ) {
     let hessian = codecs.hessian.as_ref().map(|hessian| {
         move |encoder: &mut Encoder<'_>| (hessian.encode_arguments)(arguments, encoder)

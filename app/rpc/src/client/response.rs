@@ -152,7 +152,7 @@ impl Decoders<serde_json::Value, NoException> {
 }
 
 impl<T, E> Decoders<T, E> {
-    pub(super) fn typed<A>(codecs: &Codecs<A, T, E>, limits: Limits) -> Self {
+    pub(super) fn from_codecs<A>(codecs: &Codecs<A, T, E>, limits: Limits) -> Self {
         let hessian = codecs.hessian.as_ref();
         Self {
             value: hessian.map_or(no_hessian, |hessian| hessian.decode_value),

@@ -152,7 +152,7 @@ impl Consumer {
             admitted: Some(admitted),
             addr,
             responses: opened.start(requests, method),
-            decoders: Decoders::typed(&method.codecs, inner.options.hessian),
+            decoders: Decoders::from_codecs(&method.codecs, inner.options.hessian),
             error: None,
         };
         Ok(Streaming::new(unfold(

@@ -155,7 +155,10 @@ impl Announcer {
         }
     }
 
-    fn while_away<T>(&self, work: impl FnOnce(&mut PublicationState) -> Option<T>) -> Option<T> {
+    fn with_state_if_away<T>(
+        &self,
+        work: impl FnOnce(&mut PublicationState) -> Option<T>,
+    ) -> Option<T> {
         self.lock()
             .as_mut()
             .filter(|published| published.is_away)
@@ -165,7 +168,7 @@ impl Announcer {
     /// Deregisters the services that have other providers and registers those that have none.
     /// Returns the names of the latter.
     pub(super) async fn deregister_redundant(self: Arc<Self>) -> Vec<String> {
-        let listings = self.while_away(|published| Some(published.listings.clone()));
+        let listings = self.with_state_if_away(|published| Some(published.listings.clone()));
         let settled = listings
             .into_iter()
             .flatten()
@@ -178,17 +181,17 @@ impl Announcer {
     /// Applies `deregister_redundant` to one listing. Returns the service name if it stays
     /// registered.
     async fn update_listing(self: Arc<Self>, listing: Listing) -> Option<String> {
-        let own_address = self.while_away(|published| {
+        let own_address = self.with_state_if_away(|published| {
             Some(published.publications.get(&listing)?.published_address())
         });
         let list = self.registries[listing.1].0.subscribe(&listing.0);
         if has_other_providers(list, own_address).await {
             let publication =
-                self.while_away(|published| published.publications.remove(&listing))?;
+                self.with_state_if_away(|published| published.publications.remove(&listing))?;
             let _ = timeout(WITHDRAW_TIMEOUT, publication.end()).await;
             return None;
         }
-        self.while_away(|published| self.publish(&listing, published).ok())?;
+        self.with_state_if_away(|published| self.publish(&listing, published).ok())?;
         Some(listing.0)
     }
 

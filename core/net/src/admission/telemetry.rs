@@ -22,7 +22,7 @@ pub enum TelemetryWork {
 impl TelemetryWork {
     /// Returns the use of the budget up to which this work may grow. Dashboards thus leave memory
     /// for ingestion, and both leave memory for alerts.
-    fn ceiling(self, limit: usize) -> usize {
+    fn usage_limit(self, limit: usize) -> usize {
         match self {
             Self::Query => limit / 2,
             Self::Ingestion => limit / 8 * 7,
@@ -73,7 +73,7 @@ impl TelemetryMemory {
     /// The budget does not have that much. The reservation keeps its size.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), TelemetryMemoryError> {
         let budget = self.reservation.budget();
-        let ceiling = self.work.ceiling(budget.limit());
+        let ceiling = self.work.usage_limit(budget.limit());
         if self.reservation.raise_charge(bytes, ceiling) {
             return Ok(());
         }

@@ -87,19 +87,19 @@ pub(crate) struct SourceHealth {
 }
 
 impl SourceHealth {
-    pub(crate) fn observed(&self) -> MutexGuard<'_, ObservedState> {
+    pub(crate) fn lock_observed_state(&self) -> MutexGuard<'_, ObservedState> {
         self.observed.lock()
     }
 
     pub(crate) fn is_up(&self) -> bool {
         matches!(
-            self.observed().availability,
+            self.lock_observed_state().availability,
             Availability::ReadOnly | Availability::Writable
         )
     }
 
     pub(crate) fn is_down(&self) -> bool {
-        self.observed().availability == Availability::Down
+        self.lock_observed_state().availability == Availability::Down
     }
 
     pub(crate) fn accepts_writes(&self) -> bool {
@@ -111,13 +111,13 @@ impl SourceHealth {
         if !self.is_up() {
             return false;
         }
-        if self.observed().lag.is_acceptable() {
+        if self.lock_observed_state().lag.is_acceptable() {
             return true;
         }
 
         // Replication stops when the primary fails, but the replica then falls no further behind.
-        let replica_at = self.observed().current_at;
-        let primary_at = primary.observed().current_at;
+        let replica_at = self.lock_observed_state().current_at;
+        let primary_at = primary.lock_observed_state().current_at;
         let times = replica_at.zip(primary_at);
         primary.is_down()
             && times
@@ -127,7 +127,7 @@ impl SourceHealth {
     /// Ends the data source's time as a primary, together with its transactions and named locks.
     pub(super) fn demote(&self) {
         self.accepts_writes.store(false, Relaxed);
-        self.observed().lag = Lag::Stopped;
+        self.lock_observed_state().lag = Lag::Stopped;
         self.breaker.interrupt_all();
     }
 
@@ -156,7 +156,7 @@ mod tests {
     fn a_stopped_replica_serves_only_if_it_was_current_when_its_primary_failed() {
         let now = Instant::now();
         let replica = SourceHealth::default();
-        *replica.observed() = ObservedState {
+        *replica.lock_observed_state() = ObservedState {
             availability: Availability::ReadOnly,
             lag: Lag::Stopped,
             current_at: Some(now),
@@ -169,8 +169,9 @@ mod tests {
             (Availability::Down, 60, false),
         ] {
             let primary = SourceHealth::default();
-            primary.observed().availability = availability;
-            primary.observed().current_at = Some(now + Duration::from_secs(seconds_later));
+            primary.lock_observed_state().availability = availability;
+            primary.lock_observed_state().current_at =
+                Some(now + Duration::from_secs(seconds_later));
             assert_eq!(replica.can_serve_reads(&primary), expected);
         }
     }

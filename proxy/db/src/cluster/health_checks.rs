@@ -105,7 +105,7 @@ impl Cluster {
         }
         health.accepts_writes.store(false, Relaxed);
 
-        let mut observed = health.observed();
+        let mut observed = health.lock_observed_state();
         observed.availability = Availability::Down;
         let unresponsive_since = observed.unresponsive_since.take();
         // A server that returns an error, such as "Too many connections", may still serve the
@@ -152,7 +152,7 @@ impl Cluster {
 
         // A read-only server may be a replica by now, whose branches only replication may finish.
         // The next check connects again, because the address may lead to its successor.
-        if health.observed().availability == Availability::ReadOnly {
+        if health.lock_observed_state().availability == Availability::ReadOnly {
             health.accepts_writes.store(false, Relaxed);
             backend.quit().await;
             return Ok(None);
@@ -160,7 +160,10 @@ impl Cluster {
 
         // If a different server is now behind the address, stop all work on the connections to the
         // former one. Writes resume after the recovery below.
-        let former_identity = health.observed().writer.replace(identity.clone());
+        let former_identity = health
+            .lock_observed_state()
+            .writer
+            .replace(identity.clone());
         if former_identity.is_some_and(|former_identity| former_identity != identity) {
             tracing::warn!(database = %backend.name, server = identity, "the address leads to a new primary");
             health.accepts_writes.store(false, Relaxed);
@@ -172,7 +175,7 @@ impl Cluster {
             timeout(CHECK_TIMEOUT, self.recover_branches(logs, &mut backend)).await??;
         }
 
-        health.observed().recovered_at = Some(started);
+        health.lock_observed_state().recovered_at = Some(started);
         // The role may have changed during the recovery, so determine it again.
         health
             .accepts_writes
@@ -215,7 +218,7 @@ impl Cluster {
 
         let health = &self.health[source];
         health.breaker.close();
-        let mut observed = health.observed();
+        let mut observed = health.lock_observed_state();
         observed.availability = if is_on(&read_only) {
             Availability::ReadOnly
         } else {
@@ -258,7 +261,7 @@ impl Cluster {
             return Ok(Lag::Stopped);
         }
 
-        if self.health[backend.source].observed().lag != Lag::Unknown {
+        if self.health[backend.source].lock_observed_state().lag != Lag::Unknown {
             tracing::warn!(database = %backend.name, reason, "cannot read the lag of a replica; it serves reads even if it is out of date");
         }
         Ok(Lag::Unknown)

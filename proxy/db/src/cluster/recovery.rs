@@ -82,7 +82,7 @@ impl Cluster {
         }
 
         // A branch counts as unresolved if both this recovery and the previous one have listed it.
-        let mut observed = health.observed();
+        let mut observed = health.lock_observed_state();
         observed.unresolved = std::mem::replace(&mut observed.prepared, recovery.listed.clone());
         observed
             .unresolved
@@ -96,7 +96,7 @@ impl Cluster {
         let mut recovered_at = HashMap::new();
         for primary in self.primaries() {
             let time = self.health[primary]
-                .observed()
+                .lock_observed_state()
                 .recovered_at
                 .unwrap_or(self.lease.created);
             let members = sources

@@ -49,7 +49,8 @@ impl Cluster {
 
     /// Returns whether a data source has been a writable primary, or can become one.
     pub(super) fn is_expected_writable(&self, source: usize) -> bool {
-        self.following_group(source).is_some() || self.health[source].observed().writer.is_some()
+        self.following_group(source).is_some()
+            || self.health[source].lock_observed_state().writer.is_some()
     }
 
     /// Returns whether a read-only primary may lack recent commits, because its group has no
@@ -68,12 +69,17 @@ impl Cluster {
         let _election = group.election.lock();
         let former = group.primary();
 
-        let availability = |member: &usize| self.health[*member].observed().availability;
+        let availability = |member: &usize| self.health[*member].lock_observed_state().availability;
         let members: Vec<_> = group.members.iter().map(availability).collect();
         // A replica that is still applying changes may not have all prepared branches yet.
         let elected = only_writable(&members)
             .map(|position| group.members[position])
-            .filter(|member| !matches!(self.health[*member].observed().lag, Lag::Seconds(1..)));
+            .filter(|member| {
+                !matches!(
+                    self.health[*member].lock_observed_state().lag,
+                    Lag::Seconds(1..)
+                )
+            });
         let Some(elected) = elected else {
             self.health[former].accepts_writes.store(false, Relaxed);
             return false;
@@ -125,7 +131,7 @@ impl Cluster {
 
     fn missing_primary_error(&self, name: &str, group: &ReplicaGroup) -> ServerError {
         let describe = |member: &usize| {
-            let state = match self.health[*member].observed().availability {
+            let state = match self.health[*member].lock_observed_state().availability {
                 Availability::Unchecked | Availability::Down => "unreachable",
                 Availability::ReadOnly => "read-only",
                 Availability::Writable => "writable",

@@ -256,7 +256,7 @@ fn run_scenario(name: &str, rules: &str, tables: &str) {
 
 #[test]
 #[ignore = "needs a database server to compare with"]
-fn shardingsphere_queries_match_with_database_sharding() {
+fn database_sharded_results_match_a_single_database() {
     run_scenario(
         "db",
         include_str!("../../../sharding/tests/data/db.yaml"),
@@ -266,7 +266,7 @@ fn shardingsphere_queries_match_with_database_sharding() {
 
 #[test]
 #[ignore = "needs a database server to compare with"]
-fn shardingsphere_queries_match_with_table_sharding() {
+fn table_sharded_results_match_a_single_database() {
     run_scenario(
         "tbl",
         include_str!("../../../sharding/tests/data/tbl.yaml"),
@@ -277,7 +277,7 @@ fn shardingsphere_queries_match_with_table_sharding() {
 /// Each logical table has a hundred physical tables.
 #[test]
 #[ignore = "needs a database server to compare with"]
-fn shardingsphere_queries_match_with_database_and_table_sharding() {
+fn database_and_table_sharded_results_match_a_single_database() {
     run_scenario(
         "dbtbl",
         include_str!("../../../sharding/tests/data/dbtbl.yaml"),

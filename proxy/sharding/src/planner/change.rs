@@ -6,7 +6,7 @@ use super::shard_selection::Placement;
 use super::{PlanRequest, select};
 use crate::constant::{Literal, stored_key};
 use crate::names::{BlockRole, Constraint, MemberKind, NameResolver, TableLocation};
-use crate::rewrite::{Edit, EditPart, Rewriter, Written, quote_identifier, table_edits};
+use crate::rewrite::{Edit, EditPart, Rewriter, RewrittenStatement, quote_identifier, table_edits};
 use crate::route::TableRouter;
 use crate::schema::{RANDOM_FUNCTIONS, TypeClass};
 use crate::syntax::{Column, Delete, Expression, ExpressionKind, RowFilter, Update};
@@ -184,16 +184,16 @@ impl<'s> PlanRequest<'s> {
             parts.push(self.new_part(shard.source, update_rewriter.write(0..lexed.end, &name)));
 
             // The guard looks for a matching row whose key differs from the new value.
-            let mut read = Written::default();
-            read.push("SELECT 1 FROM ");
+            let mut read = RewrittenStatement::default();
+            read.push_sql("SELECT 1 FROM ");
             guard_rewriter.write_range(
                 lexed.byte_range(update.source_span.from, update.source_span.to),
                 &name,
                 &mut read,
             );
-            read.push(" WHERE ");
+            read.push_sql(" WHERE ");
             guard_rewriter.write_range(condition_range.clone(), &name, &mut read);
-            read.push(" LIMIT 1 FOR UPDATE");
+            read.push_sql(" LIMIT 1 FOR UPDATE");
             guard_parts.push(self.new_part(shard.source, read));
         }
 

@@ -2,7 +2,7 @@
 
 use super::PlanRequest;
 use crate::names::TableLocation;
-use crate::rewrite::{Written, quote_identifier};
+use crate::rewrite::{RewrittenStatement, quote_identifier};
 use crate::rules::ShardedTable;
 use crate::schema::{
     Column, RANDOM_FUNCTIONS, TypeClass, declared_type, integer_range, type_length,
@@ -267,8 +267,8 @@ impl PlanRequest<'_> {
             .into_iter()
             .map(|(source, physical)| {
                 let table = quote_identifier(physical.as_deref().unwrap_or(&logical));
-                let mut read = Written::default();
-                read.push(format!(
+                let mut read = RewrittenStatement::default();
+                read.push_sql(format!(
                     "SELECT 1 FROM {table} WHERE {} LIMIT 1",
                     conditions.join(" OR ")
                 ));

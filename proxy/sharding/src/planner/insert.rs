@@ -9,7 +9,7 @@ use super::{PlanRequest, select};
 use crate::constant::{Literal, is_utf8};
 use crate::names::{BlockRole, MemberKind, NameResolver, TableLocation};
 use crate::rewrite::{
-    Edit, EditPart, Rewriter, Written, quote_identifier, string_literal, table_edits,
+    Edit, EditPart, Rewriter, RewrittenStatement, quote_identifier, string_literal, table_edits,
 };
 use crate::route::TableRouter;
 use crate::rules::ShardedTable;
@@ -523,7 +523,7 @@ impl InsertTarget<'_, '_> {
         };
 
         // Copy the text before the first row, the selected rows, and the text after the last row.
-        let mut written = Written::default();
+        let mut written = RewrittenStatement::default();
         let row = |index: usize| lexed.byte_range(value_rows[index].0.from, value_rows[index].0.to);
         rewriter.write_range(0..row(0).start, &name, &mut written);
         for (count, &row_index) in row_indexes.iter().enumerate() {
@@ -544,8 +544,8 @@ impl InsertTarget<'_, '_> {
     fn key_probe(&self, node: usize, keys: &[String]) -> Option<Part> {
         let node = &self.table.nodes[node];
         let column = quote_identifier(&self.table.key.as_ref()?.column);
-        let mut written = Written::default();
-        written.push(format!(
+        let mut written = RewrittenStatement::default();
+        written.push_sql(format!(
             "SELECT MIN({column}) FROM {} WHERE {column} IN ({})",
             quote_identifier(&node.table),
             keys.join(", ")

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::PlanRequest;
 use crate::merge::{ColumnPosition, RowMerge};
-use crate::rewrite::{Edit, Written, quote_identifier, string_literal};
+use crate::rewrite::{Edit, RewrittenStatement, quote_identifier, string_literal};
 use crate::syntax::{Inspection, InspectionKind};
 use crate::{Access, Merge, Part, Plan, Rejection};
 
@@ -74,7 +74,7 @@ impl PlanRequest<'_> {
 
     /// Returns the query on `information_schema` that is equivalent to a SHOW statement, if the
     /// statement lists the objects of all data sources.
-    pub(super) fn show_as_select(&self, inspection: &Inspection) -> Option<Written> {
+    pub(super) fn show_as_select(&self, inspection: &Inspection) -> Option<RewrittenStatement> {
         let lexed = self.lexed;
         let kind = inspection.kind;
         let pattern = self.like_pattern(inspection);
@@ -93,8 +93,8 @@ impl PlanRequest<'_> {
 
         // LIKE applies to a column of the view. A WHERE clause uses the titles of the SHOW
         // statement, and so filters the outer query.
-        let mut written = Written::default();
-        written.push(format!(
+        let mut written = RewrittenStatement::default();
+        written.push_sql(format!(
             "SELECT * FROM (SELECT {items} FROM information_schema.{view} WHERE {condition}"
         ));
 
@@ -107,9 +107,9 @@ impl PlanRequest<'_> {
         match pattern.as_deref().and_then(literal_pattern) {
             // An equality lets the servers read a single table.
             Some(text) if text.is_ascii() => {
-                written.push(format!(" AND {like_column} = {}", string_literal(&text)))
+                written.push_sql(format!(" AND {like_column} = {}", string_literal(&text)))
             }
-            _ if is_like => written.push(
+            _ if is_like => written.push_sql(
                 [
                     format!(" AND {like_column} ").as_bytes(),
                     filter.unwrap_or_default(),
@@ -119,10 +119,10 @@ impl PlanRequest<'_> {
             _ => {}
         }
 
-        written.push(") AS shown ");
-        written.push(filter.filter(|_| !is_like).unwrap_or_default());
+        written.push_sql(") AS shown ");
+        written.push_sql(filter.filter(|_| !is_like).unwrap_or_default());
         // Routines and events are sorted by database, and then by name.
-        written.push(if matches!(view, "ROUTINES" | "EVENTS") {
+        written.push_sql(if matches!(view, "ROUTINES" | "EVENTS") {
             " ORDER BY 1, 2"
         } else {
             " ORDER BY 1"

@@ -27,7 +27,7 @@ use crate::hint::Hint;
 use crate::lexer::Lexed;
 use crate::merge::RowMerge;
 use crate::names::{NameResolver, TableLocation};
-use crate::rewrite::Written;
+use crate::rewrite::RewrittenStatement;
 use crate::route_template::RouteTemplates;
 use crate::rules::{Options, Rules};
 use crate::schema::{FunctionEffect, Schema};
@@ -307,7 +307,7 @@ impl<'a> PlanRequest<'a> {
     }
 
     /// Returns another statement to plan instead, which has the same parameters.
-    fn equivalent_statement(&self, statement: &Statement) -> Option<Written> {
+    fn equivalent_statement(&self, statement: &Statement) -> Option<RewrittenStatement> {
         match statement {
             Statement::Query(query) => self.with_select_limit(query),
             Statement::Inspect(inspection) => self.show_as_select(inspection),
@@ -339,7 +339,7 @@ impl<'a> PlanRequest<'a> {
         }
     }
 
-    fn new_part(&self, source: usize, written: Written) -> Part {
+    fn new_part(&self, source: usize, written: RewrittenStatement) -> Part {
         Part {
             source: self.rules.sources.get(source).cloned().unwrap_or_default(),
             sql: written.sql,

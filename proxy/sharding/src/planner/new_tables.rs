@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::PlanRequest;
 use crate::names::TableLocation;
-use crate::rewrite::{Written, quote_identifier};
+use crate::rewrite::{RewrittenStatement, quote_identifier};
 use crate::syntax::{DdlStatement, TableName, renamed_tables};
 use crate::{Access, Merge, Part, Plan, Rejection};
 
@@ -106,8 +106,8 @@ impl PlanRequest<'_> {
             tables.extend(witness.map(|[_, new]| new.clone()));
 
             let clauses: Vec<String> = renames.iter().map(|pair| pair.join(" TO ")).collect();
-            let mut written = Written::default();
-            written.push(format!("RENAME TABLE {}", clauses.join(", ")));
+            let mut written = RewrittenStatement::default();
+            written.push_sql(format!("RENAME TABLE {}", clauses.join(", ")));
             parts.push(self.new_part(source, written));
         }
 

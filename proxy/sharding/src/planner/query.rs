@@ -7,12 +7,12 @@ use super::shard_selection::Shard;
 use super::{PlanRequest, SourceStatement, select};
 use crate::merge::RowMerge;
 use crate::names::{BlockRole, MemberKind, NameResolver};
-use crate::rewrite::{Edit, Rewriter, Written, table_edits};
+use crate::rewrite::{Edit, Rewriter, RewrittenStatement, table_edits};
 use crate::syntax::{ItemValue, Query, QueryBody, SelectItem, Span};
 use crate::{Access, FoundRows, Merge, Plan, Rejection};
 
 /// Rewritten statements with their data source indexes, and the merge for their rows.
-pub(super) type RewrittenParts = (Vec<(usize, Written)>, Option<RowMerge>);
+pub(super) type RewrittenParts = (Vec<(usize, RewrittenStatement)>, Option<RowMerge>);
 
 fn has_limit(query: &Query) -> bool {
     query.limit.is_some()
@@ -21,13 +21,13 @@ fn has_limit(query: &Query) -> bool {
 
 impl<'a> PlanRequest<'a> {
     /// Returns the query with `sql_select_limit` as its LIMIT, if that setting applies to it.
-    pub(super) fn with_select_limit(&self, query: &Query) -> Option<Written> {
+    pub(super) fn with_select_limit(&self, query: &Query) -> Option<RewrittenStatement> {
         let limit = self.context.select_limit.filter(|_| !has_limit(query))?;
         let end = self.lexed.byte_range(0, query.limit_position).end;
-        let mut written = Written::default();
-        written.push(&self.lexed.sql[..end]);
-        written.push(format!(" LIMIT {limit} "));
-        written.push(&self.lexed.sql[end..self.lexed.end]);
+        let mut written = RewrittenStatement::default();
+        written.push_sql(&self.lexed.sql[..end]);
+        written.push_sql(format!(" LIMIT {limit} "));
+        written.push_sql(&self.lexed.sql[end..self.lexed.end]);
         Some(written)
     }
 
@@ -136,7 +136,7 @@ impl<'a> PlanRequest<'a> {
         let (mut parts, merge) =
             self.rewrite_for_shards(query, self.lexed.byte_range(0, query.span.to))?;
         for (_, written) in &mut parts {
-            written.push(" LOCK IN SHARE MODE");
+            written.push_sql(" LOCK IN SHARE MODE");
         }
         Ok((parts, merge))
     }
@@ -193,10 +193,11 @@ impl<'a> PlanRequest<'a> {
             range
         };
 
-        let mut parts: Vec<(usize, Written)> = Vec::with_capacity(placement.parts.len());
+        let mut parts: Vec<(usize, RewrittenStatement)> = Vec::with_capacity(placement.parts.len());
         for shard in &placement.parts {
             let name = |member: usize| shard.physical_table(self, &names, member);
-            let is_same_source = |part: &&mut (usize, Written)| may_unite && part.0 == shard.source;
+            let is_same_source =
+                |part: &&mut (usize, RewrittenStatement)| may_unite && part.0 == shard.source;
             match parts.iter_mut().find(is_same_source) {
                 Some((_, written)) => {
                     written.sql.extend(b" UNION ALL ");
@@ -237,7 +238,7 @@ impl<'a> PlanRequest<'a> {
         query: &'a Query,
         range: Range<usize>,
         source: Option<usize>,
-    ) -> Result<Option<(usize, Written)>, Rejection> {
+    ) -> Result<Option<(usize, RewrittenStatement)>, Rejection> {
         let mut names = self.name_resolver();
         names.analyze_query(query, None, BlockRole::Top);
 

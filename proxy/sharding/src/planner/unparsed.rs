@@ -2,7 +2,7 @@
 
 use super::PlanRequest;
 use crate::names::TableLocation;
-use crate::rewrite::{Edit, Rewriter, Written, quote_identifier, string_literal};
+use crate::rewrite::{Edit, Rewriter, RewrittenStatement, quote_identifier, string_literal};
 use crate::syntax::TableName;
 use crate::{Access, Action, Command, FoundRows, LastId, Merge, Part, Plan, Rejection};
 
@@ -62,7 +62,7 @@ impl PlanRequest<'_> {
     }
 
     /// Returns the whole statement with these edits.
-    pub(super) fn edited_statement(&self, edits: Vec<Edit>) -> Written {
+    pub(super) fn edited_statement(&self, edits: Vec<Edit>) -> RewrittenStatement {
         Rewriter::new(self.lexed, edits, Vec::new()).write(0..self.lexed.end, &|_| None)
     }
 
@@ -190,7 +190,7 @@ impl PlanRequest<'_> {
         )
     }
 
-    fn parts_for_all_sources(&self, written: &Written) -> Vec<Part> {
+    fn parts_for_all_sources(&self, written: &RewrittenStatement) -> Vec<Part> {
         let sources = 0..self.rules.sources.len();
         sources
             .map(|source| self.new_part(source, written.clone()))
@@ -238,8 +238,8 @@ impl PlanRequest<'_> {
                 "CREATE DATABASE {condition}{} /*!40100 DEFAULT CHARACTER SET ",
                 quote_identifier(self.database)
             );
-            let mut written = Written::default();
-            written.push(format!(
+            let mut written = RewrittenStatement::default();
+            written.push_sql(format!(
                 "SELECT {} AS `Database`, CONCAT({}, @@character_set_database, ' COLLATE ', \
                  @@collation_database, ' */') AS `Create Database`",
                 string_literal(self.database.as_bytes()),
@@ -262,7 +262,7 @@ impl PlanRequest<'_> {
     /// Plans LOCK TABLES as one statement for each data source that holds one of the tables.
     fn plan_lock_tables(&self) -> Result<Plan, Rejection> {
         let lexed = self.lexed;
-        let mut statements = vec![Written::default(); self.rules.sources.len()];
+        let mut statements = vec![RewrittenStatement::default(); self.rules.sources.len()];
         // After `LOCK TABLES`, each comma-separated item is `[database.]table`, followed by an
         // optional alias and the lock type.
         let mut item_start = 2;
@@ -288,17 +288,17 @@ impl PlanRequest<'_> {
             )];
             for (source, physical) in self.physical_tables(table) {
                 let written = &mut statements[source];
-                written.push(if written.sql.is_empty() {
+                written.push_sql(if written.sql.is_empty() {
                     "LOCK TABLES "
                 } else {
                     ", "
                 });
                 match physical {
-                    Some(name) => written.push(quote_identifier(&name)),
-                    None => written.push(name_text),
+                    Some(name) => written.push_sql(quote_identifier(&name)),
+                    None => written.push_sql(name_text),
                 }
-                written.push(" ");
-                written.push(&lexed.sql[lexed.byte_range(table.name + 1, item_end)]);
+                written.push_sql(" ");
+                written.push_sql(&lexed.sql[lexed.byte_range(table.name + 1, item_end)]);
             }
 
             item_start = item_end + 1;

@@ -30,7 +30,7 @@ use crate::ambiguity::check_tokens;
 use crate::constant::Constants;
 use crate::lexer::Lexed;
 use crate::syntax::{Inspection, InspectionKind, Statement, TableName, TokenIndex};
-use crate::{Context, Planner, Rejection, Value, Written};
+use crate::{Context, Planner, Rejection, RewrittenStatement, Value};
 use analysis::ProtectionAnalysis;
 pub use backfill::Backfill;
 pub(crate) use changes::ColumnHandover;
@@ -43,7 +43,7 @@ use rules::TableRule;
 #[derive(Clone, Debug, Default)]
 pub struct Protected {
     /// The statement to plan instead of the client's, if they differ.
-    pub statement: Option<Written>,
+    pub statement: Option<RewrittenStatement>,
     /// The changes to the result set, if there are any.
     pub result: Option<ResultRules>,
     /// Whether the errors and warnings of a server may quote a value that must be masked.
@@ -95,7 +95,7 @@ impl Planner {
         let mut protected = Protected::default();
         // Queries and writes are analysed and rewritten. Other statements are only checked.
         match self.cache.parse(&lexed).as_deref() {
-            Ok(Statement::Define(definition)) if unparsed::is_self_contained(&lexed) => {
+            Ok(Statement::Define(definition)) if unparsed::cannot_expose_rows(&lexed) => {
                 for table in definition
                     .tables
                     .iter()
@@ -105,7 +105,7 @@ impl Planner {
                     self.check_type_changes(&lexed, definition, table)?;
                 }
             }
-            Ok(Statement::Inspect(inspection)) if unparsed::is_self_contained(&lexed) => {
+            Ok(Statement::Inspect(inspection)) if unparsed::cannot_expose_rows(&lexed) => {
                 protected.result = self.column_listing_rules(&lexed, inspection)?;
             }
             Ok(Statement::Define(_) | Statement::Inspect(_)) | Err(_) => {

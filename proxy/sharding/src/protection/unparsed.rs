@@ -29,7 +29,7 @@ pub(super) fn reject_indirect_sql(lexed: &Lexed<'_>) -> Result<(), Rejection> {
 }
 
 /// Returns whether a DDL or SHOW statement neither has a query nor moves rows to another name.
-pub(super) fn is_self_contained(lexed: &Lexed<'_>) -> bool {
+pub(super) fn cannot_expose_rows(lexed: &Lexed<'_>) -> bool {
     let has_query =
         (0..lexed.tokens.len()).any(|index| lexed.token_is_any(index, &["SELECT", "UNION"]));
     // `DESCRIBE ANALYZE UPDATE ..` runs a statement, although it looks like `DESCRIBE table`.

@@ -23,7 +23,7 @@ use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use super::rejections::count_rejections;
-use super::{ClientValue, Configuration, SharedConfiguration, Unconfirmed};
+use super::{ClientValue, Configuration, SharedConfiguration, UnconfirmedRead};
 use crate::state::{Client, Key, Release};
 
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -270,7 +270,7 @@ struct ResolvedNamespace {
     values: Pairs,
 }
 
-impl IntoResponse for Unconfirmed {
+impl IntoResponse for UnconfirmedRead {
     fn into_response(self) -> Response {
         (StatusCode::SERVICE_UNAVAILABLE, self.to_string()).into_response()
     }
@@ -284,7 +284,7 @@ enum ReadError {
     )]
     Unauthorized(#[from] AuthError),
     #[error(transparent)]
-    Unconfirmed(#[from] Unconfirmed),
+    Unconfirmed(#[from] UnconfirmedRead),
 }
 
 impl IntoResponse for ReadError {

@@ -47,7 +47,7 @@ pub use namespaces::NAMESPACES_GROUP;
 pub use nodes::{ClusterNodes, NODE_CLASS, WATCHERS_CLASS};
 pub(crate) use open_api::FILE_BYTES_MAX;
 pub use open_api::{nacos_public_router, nacos_router};
-pub use reads::Unconfirmed;
+pub use reads::UnconfirmedRead;
 pub use rejections::Rejections;
 pub use users::PASSWORD_BYTES_MIN;
 pub use watch::{ClientValue, Watcher, Watchers, WatchingClient};

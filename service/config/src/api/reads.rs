@@ -27,10 +27,10 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1_500);
     "this node cannot reach a leader, so it cannot tell whether the configuration exists. \
      Retry, or use another node"
 )]
-pub struct Unconfirmed;
+pub struct UnconfirmedRead;
 
-impl From<Unconfirmed> for Failure {
-    fn from(error: Unconfirmed) -> Self {
+impl From<UnconfirmedRead> for Failure {
+    fn from(error: UnconfirmedRead) -> Self {
         Self::new(Code::Unavailable, error)
     }
 }
@@ -58,14 +58,17 @@ impl Configuration {
     /// change and runs it again.
     /// # Errors
     /// Nothing was found, and no leader confirmed that.
-    pub async fn find<T>(&self, lookup: impl Fn() -> Option<T>) -> Result<Option<T>, Unconfirmed> {
+    pub async fn find<T>(
+        &self,
+        lookup: impl Fn() -> Option<T>,
+    ) -> Result<Option<T>, UnconfirmedRead> {
         if let Some(found) = lookup() {
             return Ok(Some(found));
         }
         if self.wait_until_current(CONFIRM_TIMEOUT).await {
             Ok(lookup())
         } else {
-            Err(Unconfirmed)
+            Err(UnconfirmedRead)
         }
     }
 
@@ -75,7 +78,7 @@ impl Configuration {
         &self,
         client: &Client,
         client_values: &[(&Readable<Key>, &str)],
-    ) -> Result<Vec<bool>, Unconfirmed> {
+    ) -> Result<Vec<bool>, UnconfirmedRead> {
         let compare = || -> Vec<_> {
             let comparisons = client_values
                 .iter()
@@ -95,7 +98,7 @@ impl Configuration {
         }
 
         if has_missing {
-            return Err(Unconfirmed);
+            return Err(UnconfirmedRead);
         }
         Ok(local
             .iter()

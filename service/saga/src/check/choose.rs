@@ -79,7 +79,7 @@ impl Explorer<'_, '_> {
             let condition = self.condition_index(expression);
             // The condition has a known value, fails to evaluate, or is unknown. An unknown one
             // keeps the result that this path has assumed for it before.
-            let holds = match scenario.facts(copy).eval(expression) {
+            let holds = match scenario.known_variables(copy).eval(expression) {
                 Some(Some(value)) => Some(value == Value::Bool(true)),
                 Some(None) => return self.fail_instance(scenario, copy, true, name),
                 None => scenario.assumed_result(copy, condition),

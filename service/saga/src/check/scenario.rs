@@ -95,7 +95,7 @@ impl Scenario {
         }
     }
 
-    pub fn facts(&self, copy: usize) -> KnownValue {
+    pub fn known_variables(&self, copy: usize) -> KnownValue {
         let variables = self
             .vars
             .range((copy, Arc::from(""))..(copy + 1, Arc::from("")));

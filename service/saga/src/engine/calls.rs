@@ -202,7 +202,7 @@ impl Step<'_> {
         }
 
         let flow = self.apply_task_result(record, result);
-        self.proceed(flow);
+        self.run_until_blocked(flow);
     }
 
     /// Applies the result of the child saga that `record` started.

@@ -150,7 +150,7 @@ impl Sagas {
         let outcome = self.with_step_and_children(child, false, |step, child| {
             let flow = step.resume_forward(params, false, child)?;
             let is_unchanged = flow == Flow::Wait;
-            step.proceed(flow);
+            step.run_until_blocked(flow);
             Ok(is_unchanged)
         });
 
@@ -174,7 +174,7 @@ impl Sagas {
         let outcome = self.with_step_and_children(child, false, |step, _| {
             let flow = step.compensate(params)?;
             let is_unchanged = flow == Flow::Wait && !step.saga.is_running;
-            step.proceed(flow);
+            step.run_until_blocked(flow);
             Ok(is_unchanged)
         });
 

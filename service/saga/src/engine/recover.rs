@@ -114,7 +114,7 @@ impl Step<'_> {
                 // Keep the attempt count, so that the backoff continues if the saga stops again.
                 recovery.refused = None;
                 self.saga.recovery = Some(recovery);
-                self.proceed(flow);
+                self.run_until_blocked(flow);
             }
             Err(rejection) => {
                 self.schedule_recovery_attempt(

@@ -213,7 +213,7 @@ impl Sagas {
             if step.saga.is_running {
                 step.cancel_recovery();
             }
-            step.proceed(flow);
+            step.run_until_blocked(flow);
             Ok(())
         });
         result.unwrap_or(Ok(())).map(|()| Reply::Done)

@@ -165,7 +165,7 @@ impl Sagas {
         self.slots.put(Box::new(saga));
         let start = self.machines[machine.0 as usize].machine.start;
         self.with_step(key, |step| {
-            step.proceed(Flow::Next(start));
+            step.run_until_blocked(Flow::Next(start));
             // The first call usually has an earlier timer already, so this rarely adds one.
             if parent.is_none() {
                 step.shared.arm_timer(step.saga, deadline_ms);

@@ -97,7 +97,7 @@ pub(super) struct Step<'a> {
 }
 
 impl Step<'_> {
-    pub fn proceed(&mut self, mut flow: Flow) {
+    pub fn run_until_blocked(&mut self, mut flow: Flow) {
         for _ in 0..self.shared.config.steps_max {
             flow = match flow {
                 Flow::Next(state) => self.enter_state(state),

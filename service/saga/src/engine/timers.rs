@@ -26,16 +26,16 @@ pub(super) struct Timer {
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     /// Heap of timers. The top entry is never a canceled one.
-    heap: BinaryHeap<Reverse<Armed>>,
+    heap: BinaryHeap<Reverse<ArmedTimer>>,
     /// Active timer of each slot.
-    armed: Vec<Option<Armed>>,
+    armed: Vec<Option<ArmedTimer>>,
     /// Number of active timers.
     count: usize,
     serial: u64,
 }
 
 /// A timer with a unique serial number, because a saga may get an identical timer twice.
-type Armed = (Timer, u64);
+type ArmedTimer = (Timer, u64);
 
 /// Number of canceled timers that the heap may always hold without being compacted.
 const CANCELED_TIMERS_MAX: usize = 64;
@@ -71,7 +71,7 @@ impl Timers {
 
         self.count -= 1;
         let armed = &self.armed;
-        let is_active = |timer: &Reverse<Armed>| {
+        let is_active = |timer: &Reverse<ArmedTimer>| {
             let slot = timer.0.0.saga.slot as usize;
             armed[slot] == Some(timer.0)
         };
@@ -179,7 +179,7 @@ impl Sagas {
         // The timeout of a fork's join.
         self.with_step(key, |step| {
             let flow = step.on_join_timeout();
-            step.proceed(flow);
+            step.run_until_blocked(flow);
         });
         self.process_queued_work();
 
@@ -188,7 +188,7 @@ impl Sagas {
             let saga = &*step.saga;
             if saga.parent.is_none() && !saga.is_timed_out && saga.deadline_ms <= now_ms {
                 let flow = step.on_saga_timeout();
-                step.proceed(flow);
+                step.run_until_blocked(flow);
             }
         });
         self.process_queued_work();

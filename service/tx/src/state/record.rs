@@ -34,11 +34,11 @@ pub(super) struct GlobalRecord {
     #[prost(uint32, tag = "12")]
     saga_call: u32,
     #[prost(string, tag = "13")]
-    trouble: String,
+    last_error: String,
     #[prost(bool, tag = "14")]
     settled: bool,
     #[prost(message, optional, tag = "15")]
-    told: Option<FinishedBranches>,
+    finished_branches: Option<FinishedBranches>,
     /// Absent if it equals `begun_us`, as it does in all records of earlier releases.
     #[prost(uint64, optional, tag = "16")]
     begun_ms: Option<u64>,
@@ -115,9 +115,9 @@ impl From<&Global> for GlobalRecord {
             tries: global.failed_rounds,
             due_us: global.due_us,
             saga_call: global.saga_call.into(),
-            trouble: global.last_error.to_string(),
+            last_error: global.last_error.to_string(),
             settled: global.settled,
-            told: (!finished.is_empty()).then(|| FinishedBranches {
+            finished_branches: (!finished.is_empty()).then(|| FinishedBranches {
                 branches: finished.iter().map(BranchRecord::from).collect(),
             }),
         }
@@ -166,11 +166,13 @@ impl GlobalRecord {
                 .and_then(GlobalStatus::from_byte)
                 .unwrap_or(GlobalStatus::UnKnown),
             branches: convert_branches(self.branches),
-            finished_branches: convert_branches(self.told.unwrap_or_default().branches),
+            finished_branches: convert_branches(
+                self.finished_branches.unwrap_or_default().branches,
+            ),
             failed_rounds: self.tries,
             due_us: self.due_us,
             saga_call: u8::try_from(self.saga_call).unwrap_or_default(),
-            last_error: self.trouble.into(),
+            last_error: self.last_error.into(),
             settled: self.settled,
             origin: pools.origins.intern(origin),
         })

@@ -56,11 +56,11 @@ struct DrainStatus {
     /// Enabled settings of [`UNCOUNTED`].
     uncounted: Vec<&'static str>,
     drained: bool,
-    unconsumed: Vec<Unconsumed>,
+    unconsumed: Vec<UnconsumedBacklog>,
 }
 
 #[derive(Serialize)]
-struct Unconsumed {
+struct UnconsumedBacklog {
     topic: String,
     /// `None` if no group has an offset in the topic.
     group: Option<String>,
@@ -333,7 +333,7 @@ async fn count_unconsumed(
                 status.backlog = status.backlog.saturating_add(messages);
             }
             if messages > 0 {
-                status.unconsumed.push(Unconsumed {
+                status.unconsumed.push(UnconsumedBacklog {
                     topic: topic.clone(),
                     group: group.cloned(),
                     messages,

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::governance::{Governance, RuleFeeds, consumer_parameters};
 use super::metadata::{self, ENDPOINTS, MetadataInfo, REVISION, ServiceInfo};
 use super::store::{Feed, Record, Task, any_of, mapped_applications};
-use super::{Levels, RegistryState, Subject, is_dubbo_binding};
+use super::{Levels, RegistryState, SubscriptionTarget, is_dubbo_binding};
 use crate::Binding;
 use crate::binding::ServiceKey;
 use crate::client::Provider;
@@ -24,7 +24,7 @@ const FETCHES_MAX: usize = 2;
 /// Keeps a provider list up to date until it has no consumer.
 pub(super) async fn maintain_provider_list(
     shared: Arc<RegistryState>,
-    subject: Subject,
+    subject: SubscriptionTarget,
     list: watch::Sender<Arc<[Provider]>>,
 ) {
     let lists = || shared.lists.lock();
@@ -33,14 +33,14 @@ pub(super) async fn maintain_provider_list(
 
     let follow_registry = async {
         match &subject {
-            Subject::Service(name) => {
+            SubscriptionTarget::Service(name) => {
                 let governance = lists().get(&subject).map(|list| list.governance.clone());
                 let governance = governance.unwrap_or_default();
                 follow_service(&shared, ServiceKey::parse(name), &governance, publish).await;
             }
             // Each instance of the application is a REST provider.
             #[cfg(feature = "rest")]
-            Subject::Application(name) => {
+            SubscriptionTarget::Application(name) => {
                 let mut instances = shared.store.instances(name);
                 loop {
                     if let Some(mut records) = instances.current() {
@@ -76,7 +76,11 @@ pub(super) async fn maintain_provider_list(
 
 /// Resolves `records`, and sends the result to the consumers of `subject` if it is the first list
 /// or has changed.
-async fn publish_providers(shared: &RegistryState, subject: &Subject, records: Vec<Record>) {
+async fn publish_providers(
+    shared: &RegistryState,
+    subject: &SubscriptionTarget,
+    records: Vec<Record>,
+) {
     // A provider that has registered at both levels appears once.
     let mut providers = BTreeMap::new();
     for record in records {

@@ -92,7 +92,7 @@ struct RegistryState {
     options: DubboOptions,
     workers: &'static Workers,
     /// The provider lists that have consumers, by what they list.
-    lists: Mutex<HashMap<Subject, ProviderList>>,
+    lists: Mutex<HashMap<SubscriptionTarget, ProviderList>>,
     exported: provider::Exports,
     metadata: metadata::MetadataCache,
     /// Whether a provider that this process calls has asked for fastjson2.
@@ -100,7 +100,7 @@ struct RegistryState {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
-enum Subject {
+enum SubscriptionTarget {
     /// The providers of a service, by its unique name.
     Service(String),
     /// The instances of an application, as HTTP servers.
@@ -204,7 +204,7 @@ impl DubboRegistry {
         HttpApplications(self.clone())
     }
 
-    fn subscribe_list(&self, subject: Subject) -> watch::Receiver<Arc<[Provider]>> {
+    fn subscribe_list(&self, subject: SubscriptionTarget) -> watch::Receiver<Arc<[Provider]>> {
         let mut lists = self.shared.lists.lock();
 
         let list = lists.entry(subject.clone()).or_insert_with(|| {
@@ -235,7 +235,7 @@ fn is_dubbo_binding(binding: Binding) -> bool {
 
 impl Discovery for DubboRegistry {
     fn subscribe(&self, service: &str) -> watch::Receiver<Arc<[Provider]>> {
-        self.subscribe_list(Subject::Service(service.to_owned()))
+        self.subscribe_list(SubscriptionTarget::Service(service.to_owned()))
     }
 
     fn first_list_timeout(&self) -> Option<Duration> {
@@ -244,7 +244,7 @@ impl Discovery for DubboRegistry {
 
     fn routing(&self, service: &str) -> Option<Routing> {
         let lists = self.shared.lists.lock();
-        let list = lists.get(&Subject::Service(service.to_owned()))?;
+        let list = lists.get(&SubscriptionTarget::Service(service.to_owned()))?;
         Some(Routing(Arc::new(DubboRouter {
             governance: list.governance.subscribe(),
             parameters: self.parameters.clone(),
@@ -260,7 +260,7 @@ impl Discovery for HttpApplications {
     fn subscribe(&self, service: &str) -> watch::Receiver<Arc<[Provider]>> {
         let application = crate::binding::ServiceKey::parse(service).interface;
         self.0
-            .subscribe_list(Subject::Application(application.to_owned()))
+            .subscribe_list(SubscriptionTarget::Application(application.to_owned()))
     }
 
     fn first_list_timeout(&self) -> Option<Duration> {

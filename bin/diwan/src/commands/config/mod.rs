@@ -189,7 +189,7 @@ impl Audience {
 }
 
 impl Name {
-    fn qualified(&self) -> Result<String> {
+    fn qualified_name(&self) -> Result<String> {
         Ok(qualify_name(&self.name, self.namespace.as_deref())?)
     }
 }
@@ -202,7 +202,7 @@ impl RunCommand for Config {
         let api = self.node.api("/config/v1");
         // Posts `action` for a configuration, and reports the change with `verb`.
         let run_action = |name: &Name, action, body: ReleaseAction, verb: &str| {
-            let name = name.qualified()?;
+            let name = name.qualified_name()?;
             let request = api.post(&action_path(&name, action)).json(&body);
             request.print(|change| describe_change(api, verb, &name, change))
         };
@@ -221,15 +221,17 @@ impl RunCommand for Config {
                 list_request(api, namespace.as_deref(), &filter).print(format_items)
             }
             Command::Get(name) => api
-                .get(&path(&name.qualified()?))
+                .get(&path(&name.qualified_name()?))
                 .print(|item: ConfigItem| item.into_content().cell()),
             Command::Put(put) => put.run(api),
             Command::Delete(name) => {
-                let name = name.qualified()?;
+                let name = name.qualified_name()?;
                 api.delete(&path(&name))
                     .print(|change| describe_change(api, "Deleted", &name, change))
             }
-            Command::History(name) => api.get(&path(&name.qualified()?)).print(format_history),
+            Command::History(name) => api
+                .get(&path(&name.qualified_name()?))
+                .print(format_history),
             Command::Diff(arguments) => return arguments.run(api),
             Command::Rollback { name, to } => {
                 let body = ReleaseAction {
@@ -263,7 +265,7 @@ impl RunCommand for Config {
                 "Stopped the gray release of",
             ),
             Command::Listeners { name, filter } => api
-                .get(&action_path(&name.qualified()?, "watchers"))
+                .get(&action_path(&name.qualified_name()?, "watchers"))
                 .query(&filter.query())
                 .print(format_listeners),
             Command::Watched { ip } => api
@@ -285,7 +287,7 @@ impl Put {
     /// Publishes the file, as a gray release if an audience is given. A dry run only lists the
     /// clients that would receive it.
     fn run(self, api: Api<'_>) -> Result {
-        let name = self.name.qualified()?;
+        let name = self.name.qualified_name()?;
         let audience = self.audience.parse()?;
         if self.dry_run {
             let audience = json!(audience.unwrap_or(config::Audience::Percent(100))).to_string();

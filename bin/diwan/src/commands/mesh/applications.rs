@@ -43,7 +43,7 @@ fn strip_default_suffix(service: String) -> String {
 }
 
 impl LocalServiceRegistry {
-    fn published(&self) -> MutexGuard<'_, HashMap<String, (LocalProvider, Publication)>> {
+    fn lock_published(&self) -> MutexGuard<'_, HashMap<String, (LocalProvider, Publication)>> {
         self.published.lock()
     }
 
@@ -75,7 +75,7 @@ impl LocalServiceRegistry {
             .registry
             .publish(&name, &announcement, listen_address)?;
 
-        self.published().insert(name, (saved, published));
+        self.lock_published().insert(name, (saved, published));
         self.save_published();
         Ok(())
     }
@@ -83,7 +83,7 @@ impl LocalServiceRegistry {
     fn save_published(&self) {
         let Some(file) = &self.file else { return };
         let providers: Vec<_> = self
-            .published()
+            .lock_published()
             .values()
             .map(|(provider, _)| provider.clone())
             .collect();
@@ -137,7 +137,7 @@ impl LocalServices for LocalServiceRegistry {
     }
 
     fn unpublish(&self, service: String) -> LocalResult<()> {
-        let published = self.published().remove(&strip_default_suffix(service));
+        let published = self.lock_published().remove(&strip_default_suffix(service));
         self.save_published();
         Box::pin(async move {
             if let Some((_, published)) = published {

@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_proxy_sharding::{
-    Action, Federation, Format, FragmentRows, Plan, Rejection, Schema, Subquery, Value, Written,
+    Action, Federation, Format, FragmentRows, Plan, Rejection, RewrittenStatement, Schema,
+    Subquery, Value,
 };
 use diwan_wire_mysql::{OkPacket, Parameter, ServerError};
 
@@ -43,7 +44,7 @@ struct LogicalStatement {
 
 impl LogicalStatement {
     /// Returns a statement that the planner has derived from this one.
-    fn derived(&self, written: &Written) -> Self {
+    fn derived(&self, written: &RewrittenStatement) -> Self {
         Self {
             sql: written.sql.clone(),
             parameters: rewritten_parameters(&written.parameters, &self.parameters),
@@ -73,7 +74,7 @@ impl<T: Into<CommandError>> From<T> for FederationError {
 async fn substitute_rows(
     subquery: &Subquery,
     mut cursor: Box<Cursor>,
-) -> Result<Result<Written, Rejection>, CommandError> {
+) -> Result<Result<RewrittenStatement, Rejection>, CommandError> {
     let literals = RowLiterals::new(&cursor.columns);
     let mut rows = Vec::new();
     let mut bytes = 0;
@@ -228,7 +229,7 @@ impl Session {
         statement: &mut LogicalStatement,
         format: Format,
     ) -> Result<Option<(ResponseEnd, OkPacket)>, CommandError> {
-        let mut unsuitable: Vec<Written> = Vec::new();
+        let mut unsuitable: Vec<RewrittenStatement> = Vec::new();
         for _ in 0..SUBQUERIES_MAX {
             let subqueries = self.database.planner.subqueries(
                 &statement.sql,
@@ -265,7 +266,7 @@ impl Session {
         &mut self,
         subquery: &Subquery,
         statement: &LogicalStatement,
-    ) -> Result<Option<Written>, CommandError> {
+    ) -> Result<Option<RewrittenStatement>, CommandError> {
         let query = statement.derived(&subquery.query);
         let plan = self.plan_inner(&query);
         let previous = self.start_collecting();

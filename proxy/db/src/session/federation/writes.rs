@@ -1,7 +1,9 @@
 //! Execution of the writes that need a read first: those with a subquery across shards, with LIMIT,
 //! or with a shard key that depends on the current time.
 
-use diwan_proxy_sharding::{Format, LimitedWrite, Plan, Rejection, Subquery, WriteStep, Written};
+use diwan_proxy_sharding::{
+    Format, LimitedWrite, Plan, Rejection, RewrittenStatement, Subquery, WriteStep,
+};
 use diwan_wire_mysql::{OkPacket, Parameter, ServerError};
 
 use super::scratch::RowLiterals;
@@ -104,7 +106,7 @@ impl Session {
         &mut self,
         subquery: &Subquery,
         statement: &LogicalStatement,
-    ) -> Result<Written, CommandError> {
+    ) -> Result<RewrittenStatement, CommandError> {
         let query = statement.derived(&subquery.query);
         let select_limit = self.context.select_limit.take();
         let variables = self.use_utf8_results();

@@ -2,7 +2,7 @@
 
 use super::QueryAnalysis;
 use crate::names::{BlockRole, MemberKind, TableLocation};
-use crate::rewrite::{Edit, EditPart, Written, quote_identifier};
+use crate::rewrite::{Edit, EditPart, RewrittenStatement, quote_identifier};
 use crate::schema::{Column, Table, TypeClass};
 use crate::syntax::Expression;
 
@@ -39,13 +39,13 @@ impl<'s> QueryAnalysis<'_, 's> {
     }
 
     /// Appends the select item that evaluates a search on the shards.
-    pub(super) fn push_search(&self, search: &Expression, query: &mut Written) {
-        query.push(", ");
+    pub(super) fn push_search(&self, search: &Expression, query: &mut RewrittenStatement) {
+        query.push_sql(", ");
         self.request.copy_tokens(search.span, Vec::new(), query);
         if !self.names.uses_relevance(search) {
-            query.push(" <> 0");
+            query.push_sql(" <> 0");
         }
-        query.push(format!(" AS {}", search_column_name(search)));
+        query.push_sql(format!(" AS {}", search_column_name(search)));
     }
 
     /// Returns the edit that replaces a search with its column. An unmatched row of an outer join

@@ -4,7 +4,7 @@ use super::filters::{MemberColumn, conjuncts};
 use super::portable::portable_columns;
 use super::{FRAGMENTS_MAX, QueryAnalysis};
 use crate::names::{BlockRole, MemberKind};
-use crate::rewrite::{Edit, EditPart, Written};
+use crate::rewrite::{Edit, EditPart, RewrittenStatement};
 use crate::schema::TypeClass;
 use crate::syntax::{
     Column, Expression, ExpressionKind, ItemValue, Query, QueryBody, Select, SelectItem, Span,
@@ -21,7 +21,7 @@ struct DerivedTable<'s> {
 impl<'s> QueryAnalysis<'_, 's> {
     /// Returns an equivalent statement in which one derived table has fewer rows. Each rewrite
     /// moves something inwards, so repeating it terminates.
-    pub(super) fn push_down(&self) -> Option<Written> {
+    pub(super) fn push_down(&self) -> Option<RewrittenStatement> {
         let members = self.names.members.len();
         if members > 2 * FRAGMENTS_MAX {
             return None;

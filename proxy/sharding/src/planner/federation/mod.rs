@@ -27,7 +27,7 @@ mod writes;
 
 use super::{PlanRequest, Planner};
 use crate::names::{AnalysisTrace, BlockRole, MemberKind, NameResolver, TableLocation};
-use crate::rewrite::{Edit, EditPart, Rewriter, Written};
+use crate::rewrite::{Edit, EditPart, Rewriter, RewrittenStatement};
 use crate::schema::FunctionEffect;
 use crate::syntax::{Query, Span, Statement};
 use crate::{Argument, CatalogRead, Context, FoundRows, Part, Rejection, Value};
@@ -70,7 +70,7 @@ pub struct Fragment {
     /// Logical name of the table whose rows it holds. Empty for a subquery.
     pub origin: String,
     /// The statement that creates the table.
-    pub create: Written,
+    pub create: RewrittenStatement,
     /// The rows to insert.
     pub rows: FragmentRows,
 }
@@ -80,11 +80,11 @@ pub struct Fragment {
 pub enum FragmentRows {
     /// The result of a subquery. Its `create` contains the client's text, and so needs the
     /// session's character set and SQL mode. All other `create` statements are UTF-8.
-    Subquery(Written),
+    Subquery(RewrittenStatement),
     /// Rows of one table.
     Table {
         /// A query that ends with a WHERE clause, to which conditions can be added with AND.
-        query: Written,
+        query: RewrittenStatement,
         /// The values to which a join restricts one column.
         keys: Option<JoinKeys>,
         /// The ORDER BY and LIMIT clauses to append, if the query needs only one page of the rows.
@@ -142,7 +142,7 @@ impl Planner {
         uses_subqueries: bool,
     ) -> Result<Option<Federation>, Rejection> {
         // The statement that is being planned, if it is not the client's.
-        let mut rewritten: Option<Written> = None;
+        let mut rewritten: Option<RewrittenStatement> = None;
         loop {
             let (sql, values) = match &rewritten {
                 Some(rewritten) => (&rewritten.sql[..], rewritten.values(parameters)),
@@ -168,7 +168,9 @@ impl Planner {
                 (Some(Ok(federation)), Some(rewritten)) => {
                     // The placeholders of a rewritten statement must refer to the client's
                     // parameters.
-                    return Ok(Some(federation.rebased(&rewritten.parameters)));
+                    return Ok(Some(
+                        federation.with_rebased_arguments(&rewritten.parameters),
+                    ));
                 }
                 (Some(Err(mut expanded)), _) => {
                     rewritten.iter().for_each(|rewritten| {
@@ -250,8 +252,8 @@ impl Planner {
             });
 
             let describe = |name: String| {
-                let mut written = Written::default();
-                written.push(format!(
+                let mut written = RewrittenStatement::default();
+                written.push_sql(format!(
                     "SHOW FULL COLUMNS FROM {}",
                     crate::rewrite::quote_identifier(&name)
                 ));
@@ -270,7 +272,7 @@ impl Planner {
 }
 
 impl Federation {
-    fn rebased(mut self, original: &[Argument]) -> Self {
+    fn with_rebased_arguments(mut self, original: &[Argument]) -> Self {
         rebase_arguments(&mut self.query.parameters, original);
         for fragment in &mut self.fragments {
             rebase_arguments(&mut fragment.create.parameters, original);
@@ -297,17 +299,17 @@ fn too_many_tables_error() -> Rejection {
 
 impl PlanRequest<'_> {
     /// Returns the start of a statement that has the client's routing hints.
-    fn start_with_hints(&self) -> Written {
+    fn start_with_hints(&self) -> RewrittenStatement {
         let lexed = self.lexed;
-        let mut written = Written::default();
+        let mut written = RewrittenStatement::default();
         for hint in &lexed.hints {
-            written.push(&lexed.sql[hint.clone()]);
+            written.push_sql(&lexed.sql[hint.clone()]);
         }
         written
     }
 
     /// Appends the tokens of `span` to `written`, with these edits.
-    fn copy_tokens(&self, span: Span, edits: Vec<Edit>, written: &mut Written) {
+    fn copy_tokens(&self, span: Span, edits: Vec<Edit>, written: &mut RewrittenStatement) {
         let lexed = self.lexed;
         let rewriter = Rewriter::new(lexed, Vec::new(), edits);
         rewriter.write_range(lexed.byte_range(span.from, span.to), &|_| None, written);
@@ -317,7 +319,7 @@ impl PlanRequest<'_> {
 impl QueryAnalysis<'_, '_> {
     /// Gives one reference to a common table expression its own copy of the definition, if it has
     /// several. MySQL cannot open a temporary table twice in one query.
-    fn expand_common_table(&self) -> Result<Option<Written>, Rejection> {
+    fn expand_common_table(&self) -> Result<Option<RewrittenStatement>, Rejection> {
         let lexed = self.request.lexed;
         // The reference of a recursive table to itself does not count.
         let reads = self
@@ -462,7 +464,7 @@ impl QueryAnalysis<'_, '_> {
                 .map(|(_, edit)| edit),
         );
 
-        let mut written = Written::default();
+        let mut written = RewrittenStatement::default();
         self.request
             .copy_tokens(self.query.span, edits, &mut written);
         let has_temporary = request.context.temporary.is_some();

@@ -5,7 +5,7 @@ use super::{Fragment, FragmentRows, QueryAnalysis};
 use crate::merge::{Column, ENUM, SET, kind};
 use crate::names::{BlockRole, MemberKind};
 use crate::planner::{PlanRequest, Planner};
-use crate::rewrite::{Edit, EditPart, Written};
+use crate::rewrite::{Edit, EditPart, RewrittenStatement};
 use crate::schema;
 use crate::syntax::{ExpressionKind, Query, QueryBody, Select, Span};
 use crate::{Context, Rejection, Value};
@@ -42,11 +42,11 @@ pub(super) enum ValueDestination {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subquery {
     /// The query to run, with logical names.
-    pub query: Written,
+    pub query: RewrittenStatement,
     /// Whether a string literal behaves like a string that the query returns.
     pub accepts_strings: bool,
     /// The text of the statement around each occurrence of the subquery.
-    surroundings: Vec<Written>,
+    surroundings: Vec<RewrittenStatement>,
     usage: SubqueryUsage,
 }
 
@@ -64,7 +64,7 @@ impl Subquery {
         &self,
         columns: &[Column],
         rows: &[Vec<String>],
-    ) -> Result<Written, Rejection> {
+    ) -> Result<RewrittenStatement, Rejection> {
         if self.usage == SubqueryUsage::Scalar && rows.len() > 1 {
             return Err(Rejection::new(
                 1242,
@@ -139,19 +139,19 @@ impl Subquery {
     }
 
     /// Returns the whole statement with `text` in the place of the subquery.
-    pub fn with_text(&self, text: &str) -> Written {
+    pub fn with_text(&self, text: &str) -> RewrittenStatement {
         let separator = match self.usage {
             SubqueryUsage::Exists if !text.starts_with("SELECT") => format!("SELECT {text}"),
             SubqueryUsage::Key => format!("({text})"),
             _ => text.to_owned(),
         };
 
-        let mut written = Written::default();
+        let mut written = RewrittenStatement::default();
         for (index, surrounding) in self.surroundings.iter().enumerate() {
             if index > 0 {
-                written.push(&separator);
+                written.push_sql(&separator);
             }
-            written.push(&surrounding.sql);
+            written.push_sql(&surrounding.sql);
             written
                 .parameters
                 .extend_from_slice(&surrounding.parameters);
@@ -179,7 +179,7 @@ pub fn is_invalid_date(column: &Column, literal: &[u8]) -> bool {
 
 impl PlanRequest<'_> {
     /// Returns the text of the statement before, between and after these spans.
-    fn text_around(&self, spans: &[Span]) -> Vec<Written> {
+    fn text_around(&self, spans: &[Span]) -> Vec<RewrittenStatement> {
         let starts = [0].into_iter().chain(spans.iter().map(|span| span.to));
         let ends = spans
             .iter()
@@ -190,7 +190,7 @@ impl PlanRequest<'_> {
             let mut written = if from == 0 {
                 self.start_with_hints()
             } else {
-                Written::default()
+                RewrittenStatement::default()
             };
             self.copy_tokens(Span { from, to }, Vec::new(), &mut written);
             written
@@ -199,7 +199,7 @@ impl PlanRequest<'_> {
     }
 
     /// Returns a subquery whose value replaces the shard keys in `spans`.
-    pub(super) fn key_subquery(&self, query: Written, spans: &[Span]) -> Subquery {
+    pub(super) fn key_subquery(&self, query: RewrittenStatement, spans: &[Span]) -> Subquery {
         Subquery {
             query,
             accepts_strings: true,
@@ -327,18 +327,18 @@ impl<'s> QueryAnalysis<'_, 's> {
         query: &Query,
         mut edits: Vec<Edit>,
         limit: Option<usize>,
-    ) -> Option<Written> {
+    ) -> Option<RewrittenStatement> {
         let request = self.request;
         edits.extend(request.session_edits().ok()?);
         let mut written = self.request.start_with_hints();
         self.request.copy_tokens(query.span, edits, &mut written);
         if let Some(limit) = limit.filter(|_| query.limit.is_none()) {
-            written.push(format!(" LIMIT {limit}"));
+            written.push_sql(format!(" LIMIT {limit}"));
         }
         Some(written)
     }
 
-    fn runs_on_shards(&self, written: &Written) -> bool {
+    fn runs_on_shards(&self, written: &RewrittenStatement) -> bool {
         let request = self.request;
         let context = Context {
             select_limit: None,
@@ -595,13 +595,13 @@ impl<'s> QueryAnalysis<'_, 's> {
             return Ok(None);
         };
 
-        let mut create = Written {
+        let mut create = RewrittenStatement {
             parameters: shard_query.parameters,
-            ..Written::default()
+            ..RewrittenStatement::default()
         };
-        create.push(format!("CREATE TEMPORARY TABLE {table} SELECT * FROM ("));
-        create.push(shard_query.sql);
-        create.push(") AS fragment LIMIT 0");
+        create.push_sql(format!("CREATE TEMPORARY TABLE {table} SELECT * FROM ("));
+        create.push_sql(shard_query.sql);
+        create.push_sql(") AS fragment LIMIT 0");
 
         Ok(Some(Fragment {
             table: table.to_owned(),

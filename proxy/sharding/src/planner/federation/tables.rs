@@ -10,7 +10,7 @@ use super::pages::Page;
 use super::{Fragment, FragmentRows, JoinKeys, QueryAnalysis, fragment_name};
 use crate::constant::Literal;
 use crate::names::{Constraint, MemberKind, TableLocation};
-use crate::rewrite::{Edit, EditPart, Written, quote_identifier};
+use crate::rewrite::{Edit, EditPart, RewrittenStatement, quote_identifier};
 use crate::schema::{Column, Table, TypeClass};
 use crate::syntax::{Comparison, Expression, ExpressionKind, ItemValue, Query, TableName};
 use crate::{CatalogRead, Rejection};
@@ -80,8 +80,8 @@ fn index_definition(column: &Column) -> Option<String> {
 
 /// Returns the fragment that copies a view of `information_schema` into `table`.
 fn catalog_fragment(table: String, read: CatalogRead) -> Fragment {
-    let mut create = Written::default();
-    create.push(format!(
+    let mut create = RewrittenStatement::default();
+    create.push_sql(format!(
         "CREATE TEMPORARY TABLE {table} SELECT * FROM information_schema.{} LIMIT 0",
         read.view.name
     ));
@@ -412,7 +412,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         filters: &Filters<'_>,
         source: usize,
         table: &str,
-    ) -> Written {
+    ) -> RewrittenStatement {
         // Where the schema lacks the exact type of a column, a real table supplies it.
         let template = self
             .table_name(member)
@@ -447,17 +447,17 @@ impl<'s> QueryAnalysis<'_, 's> {
             .chain(indexes)
             .collect();
 
-        let mut create = Written::default();
-        create.push(format!("CREATE TEMPORARY TABLE {table}"));
+        let mut create = RewrittenStatement::default();
+        create.push_sql(format!("CREATE TEMPORARY TABLE {table}"));
         if !definitions.is_empty() {
-            create.push(format!(" ({})", definitions.join(", ")));
+            create.push_sql(format!(" ({})", definitions.join(", ")));
         }
         if let Some((_, template)) = template {
             let names: Vec<String> = needed
                 .iter()
                 .map(|column| quote_identifier(&column.name))
                 .collect();
-            create.push(format!(
+            create.push_sql(format!(
                 " SELECT {} FROM {} LIMIT 0",
                 names.join(", "),
                 quote_identifier(&template)
@@ -488,7 +488,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             .collect();
 
         let mut query = self.request.start_with_hints();
-        query.push(format!("SELECT {}", values.join(", ")));
+        query.push_sql(format!("SELECT {}", values.join(", ")));
         for search in self.member_searches(member) {
             self.push_search(search, &mut query);
             columns.push(search_column_name(search));
@@ -499,21 +499,21 @@ impl<'s> QueryAnalysis<'_, 's> {
         } = self.names.members[member].kind
         {
             let end = self.alias_end(name, has_alias);
-            query.push(" FROM ");
-            query.push(&lexed.sql[lexed.byte_range(name.database.unwrap_or(name.name), end)]);
+            query.push_sql(" FROM ");
+            query.push_sql(&lexed.sql[lexed.byte_range(name.database.unwrap_or(name.name), end)]);
         }
 
         // `TRUE` lets each further condition be appended with AND, also those for the join keys.
-        query.push(" WHERE TRUE");
+        query.push_sql(" WHERE TRUE");
         for (_, condition) in filters
             .conditions
             .iter()
             .filter(|(owner, _)| *owner == member)
         {
-            query.push(" AND (");
+            query.push_sql(" AND (");
             self.request
                 .copy_tokens(condition.span, Vec::new(), &mut query);
-            query.push(")");
+            query.push_sql(")");
         }
 
         FragmentRows::Table {

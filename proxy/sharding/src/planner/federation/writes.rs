@@ -5,7 +5,7 @@ use super::subquery::ValueDestination;
 use super::{QueryAnalysis, Subquery, rebase_arguments};
 use crate::names::{AnalysisTrace, BlockRole};
 use crate::planner::{PlanRequest, Planner};
-use crate::rewrite::Written;
+use crate::rewrite::RewrittenStatement;
 use crate::schema::TypeClass;
 use crate::syntax::{Expression, ExpressionKind, Insert, RowFilter, Span, Statement, TableSource};
 use crate::{Action, Context, Part, Plan, Rejection, Value};
@@ -117,7 +117,7 @@ impl Planner {
 impl<'s> PlanRequest<'s> {
     /// Plans a statement that was derived from this one, with references to the client's
     /// parameters.
-    fn plan_derived(&self, written: &Written) -> Option<Plan> {
+    fn plan_derived(&self, written: &RewrittenStatement) -> Option<Plan> {
         let mut plan = self
             .planner
             .plan(&written.sql, &written.values(self.parameters), self.context)
@@ -154,11 +154,11 @@ impl<'s> PlanRequest<'s> {
 
         let select_prefix = format!("SELECT {FIRST_SHARD_NUMBER}");
         let mut query = self.start_with_hints();
-        query.push(format!("{select_prefix} AS diwan_shard FROM "));
+        query.push_sql(format!("{select_prefix} AS diwan_shard FROM "));
         self.copy_tokens(source_span, Vec::new(), &mut query);
-        query.push(" ");
+        query.push_sql(" ");
         self.copy_tokens(filter.span, Vec::new(), &mut query);
-        query.push(" FOR UPDATE");
+        query.push_sql(" FOR UPDATE");
         let mut selection = self.plan_derived(&query)?;
 
         // Both statements have the same table and condition, so their parts correspond.
@@ -196,7 +196,7 @@ impl<'s> PlanRequest<'s> {
         };
 
         let expression_text = |span: Span| {
-            let mut written = Written::default();
+            let mut written = RewrittenStatement::default();
             self.copy_tokens(span, Vec::new(), &mut written);
             (written.values(self.parameters), written.sql)
         };
@@ -224,10 +224,10 @@ impl<'s> PlanRequest<'s> {
                     _ => ("CONCAT(", ")".to_owned()),
                 };
 
-                let mut query = Written::default();
-                query.push(format!("SELECT {prefix}"));
+                let mut query = RewrittenStatement::default();
+                query.push_sql(format!("SELECT {prefix}"));
                 self.copy_tokens(spans[0], Vec::new(), &mut query);
-                query.push(suffix);
+                query.push_sql(suffix);
                 Some(self.key_subquery(query, &spans))
             })
     }

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use super::FILE_BYTES_MAX;
 use crate::api::nacos::{TAG_HEADER, tag_labels};
-use crate::api::{ChangeError, SharedConfiguration, Unconfirmed, forbidden_failure};
+use crate::api::{ChangeError, SharedConfiguration, UnconfirmedRead, forbidden_failure};
 use crate::state::{Client, Key, KeyError};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -152,8 +152,8 @@ impl From<Denied> for Error {
     }
 }
 
-impl From<Unconfirmed> for Error {
-    fn from(error: Unconfirmed) -> Self {
+impl From<UnconfirmedRead> for Error {
+    fn from(error: UnconfirmedRead) -> Self {
         Failure::from(error).into()
     }
 }
