@@ -22,6 +22,12 @@ export interface ActiveAlert {
   fired_ms: number | null;
   /** The time since which only `keep_firing_for` keeps the alert firing. */
   keep_firing_since_ms: number | null;
+  /** The expression of the alert's rule. */
+  query: string;
+  /** The IDs of the active silences that match the alert. */
+  silenced_by: number[];
+  /** Whether the alert is pending only because the samples of a node are missing. */
+  withheld: boolean;
 }
 
 export interface AdoptedObjects {
@@ -320,6 +326,13 @@ export interface DelayedMessage {
   due_ms: number;
 }
 
+export interface DeletedSeries {
+  /** The number of selected series on each node that has finished. */
+  series: Record<string, number>;
+  /** One message for each node that may still have the series. The request can be repeated. */
+  errors: string[];
+}
+
 /** The state of a message in one consumer group. */
 export interface Delivery {
   group: string;
@@ -469,6 +482,13 @@ export interface ExecutorReply {
   message: string;
 }
 
+export interface ExemplarList {
+  /** The exemplar with the highest value in each sixtieth of the period, the oldest first. */
+  exemplars: TraceExemplar[];
+  /** The reasons why exemplars may be missing. */
+  warnings: string[];
+}
+
 /** An explanation of why a job did or did not run at a given time. */
 export interface Explanation {
   job: string;
@@ -537,7 +557,7 @@ export interface Forwarding {
   queued_bytes: number;
   /** Size of the data that was dropped because the buffer was full. */
   dropped_bytes: number;
-  /** Requests that were dropped because the target rejected them for good. */
+  /** Requests that were dropped because the target rejected them for good. A rejected request is */
   rejected_requests: number;
   /** The reason why the last request failed, if it did. */
   error: string | null;
@@ -622,6 +642,14 @@ export interface Identity {
   namespaces?: string[] | null;
   /** Whether the user has a password that `POST /password` can change. */
   has_password: boolean;
+}
+
+/** A key of `prometheus.yml` that has no effect. */
+export interface IgnoredKey {
+  line: number;
+  key: string;
+  /** What happens instead, or what replaces the key. */
+  advice: string;
 }
 
 /** A job of XXL-JOB. `PUT` also accepts this type. */
@@ -1009,9 +1037,15 @@ export interface NodeMetricsStatus {
   sources: Record<string, SourceCounts>;
   /** The numbers of series of the ten largest metrics. */
   largest: Record<string, number>;
+  /** The numbers of series of the ten largest jobs. */
+  largest_jobs: Record<string, number>;
+  /** The numbers of values of the ten labels that have the most. */
+  largest_labels: Record<string, number>;
   /** Number of targets that the node scrapes, including itself. */
   targets: number;
   failing_targets: number;
+  /** The reasons why targets of `prometheus.yml` may be missing or outdated. */
+  discovery_errors: string[];
   /** Present if `metrics.remote_write` is set. */
   remote_write: Forwarding | null;
 }
@@ -1163,6 +1197,17 @@ export interface PortReport {
 
 /** The security assessment of a port. */
 export type PortStatus = "loopback" | "protected" | "restricted" | "unencrypted" | "open";
+
+export interface PrometheusFileSummary {
+  /** The names of the scrape jobs. */
+  jobs: string[];
+  ignored_keys: IgnoredKey[];
+}
+
+/** The cluster's `prometheus.yml`. */
+export interface PrometheusFileText {
+  text: string;
+}
 
 export interface ProxyHost {
   cluster: string;
@@ -1407,11 +1452,11 @@ export interface ReceivedRequests {
 export interface ReceiverDelivery {
   /** The time of the last delivered message, in milliseconds since the Unix epoch. */
   delivered_ms: number | null;
-  /** The reason why the last attempt failed, if it did. */
+  /** The last error of a message that is still being retried. */
   error: string | null;
 }
 
-export type ReceiverKind = "alertmanager" | "webhook" | "dingtalk" | "feishu" | "wecom";
+export type ReceiverKind = "alertmanager" | "webhook" | "dingtalk" | "feishu" | "wecom" | "email";
 
 export interface ReceiverList {
   receivers: ReceiverStatus[];
@@ -1423,7 +1468,7 @@ export interface ReceiverStatus {
   name: string;
   kind: ReceiverKind;
   selector: string | null;
-  /** Number of queued notifications, including those that the selector will exclude. */
+  /** Number of alerts in the messages that are due and not yet delivered. */
   queued: number;
   delivery: ReceiverDelivery;
 }
@@ -1886,6 +1931,23 @@ export interface SagaStep {
   exception: SagaException | null;
 }
 
+export interface ScrapeTargetList {
+  targets: ScrapeTargetStatus[];
+  /** The reasons why targets may be missing. */
+  warnings: string[];
+}
+
+export interface ScrapeTargetStatus {
+  /** The node that scrapes the target. */
+  node: string;
+  url: string;
+  labels: Record<string, string>;
+  /** `up`, `down`, or `unknown` before the first scrape. */
+  health: string;
+  /** The reason why the last scrape failed or dropped samples. */
+  error: string | null;
+}
+
 export interface ScriptList {
   scripts: ScriptVersion[];
   more: boolean;
@@ -2006,6 +2068,24 @@ export interface SettingList {
   settings: Setting[];
   more: boolean;
   total: number | null;
+}
+
+/** A period without notifications about the matching alerts. Times are in milliseconds since the */
+export interface Silence {
+  id: number;
+  selector: string;
+  starts_ms: number;
+  ends_ms: number;
+  comment: string;
+  /** Absent if the admin API requires no login. */
+  created_by: string | null;
+}
+
+export interface SilenceList {
+  /** The silences that have not been deleted, the newest first. */
+  silences: Silence[];
+  /** The node's time, by which a client can tell the state of each silence. */
+  now_ms: number;
 }
 
 export interface SnapshotRequested {
@@ -2200,6 +2280,16 @@ export interface Trace {
   services: string[];
   /** The attributes of the processes that have reported the spans. */
   resources: Record<string, unknown>[];
+}
+
+/** One observed value, with the trace in which it was observed. */
+export interface TraceExemplar {
+  /** The labels of the series. */
+  labels: Record<string, string>;
+  /** The ID of the trace. */
+  trace: string;
+  time_ms: number;
+  value: number;
 }
 
 /** A trace in a list. */
