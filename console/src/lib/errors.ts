@@ -50,6 +50,8 @@ export class RequestError extends Error {
   readonly args: Record<string, string>;
   /** True if a change may have been applied although the request failed. */
   readonly isOutcomeUnknown: boolean;
+  /** The node's warning that it lacked the data of other nodes, which may be the reason for the error. */
+  warning: string | null = null;
 
   constructor(status: number, body: unknown, method = "GET") {
     const fields = (typeof body === "object" && body ? body : { error: body }) as Record<string, unknown>;

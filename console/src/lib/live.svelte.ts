@@ -2,8 +2,8 @@
 
 import { untrack } from "svelte";
 import type { RequestError } from "./errors";
-import { get } from "./request";
-import { subscribe, type Update } from "./stream.svelte";
+import { getWithWarning } from "./request";
+import { setPolledWarning, subscribe, type Update } from "./stream.svelte";
 
 export interface Resource<T> {
   /** The latest response. While only the query of the path changes, the previous response remains until the next one arrives. */
@@ -58,13 +58,14 @@ export function poll<T>(source: Source, intervalMs: number): Resource<T> {
     async function load() {
       clearTimeout(timer);
       const own = ++sequence;
-      const update: Update = await get<T>(path).then(
-        (response) => ({ body: (body = response) }),
+      const update: Update = await getWithWarning<T>(path).then(
+        (response) => ({ body: (body = response.body), warning: response.warning }),
         // If the node is unreachable, the last response stays visible. The header shows its age.
-        (error: RequestError) => (error.status === 0 && body !== undefined ? { body } : { error }),
+        (error: RequestError) => (error.status === 0 && body !== undefined ? { body } : { error, warning: error.warning }),
       );
       if (own !== sequence) return;
       listener(update);
+      setPolledWarning(load, update.warning);
       if (intervalMs) timer = setTimeout(tick, intervalMs);
     }
     function tick() {
@@ -77,6 +78,7 @@ export function poll<T>(source: Source, intervalMs: number): Resource<T> {
       sequence++;
       clearTimeout(timer);
       pollers.delete(load);
+      setPolledWarning(load, null);
     };
   });
 }
@@ -84,4 +86,21 @@ export function poll<T>(source: Source, intervalMs: number): Resource<T> {
 /** Requests a path once, and again when the path changes or the user makes a change. */
 export function fetched<T>(source: Source): Resource<T> {
   return poll(source, 0);
+}
+
+/** Passes the result of `load` to `listener` now and every `intervalMs` while the tab is visible. Returns a function that stops. */
+export function repeat<T>(load: () => Promise<T>, intervalMs: number, listener: (result: T) => void): () => void {
+  let isStopped = false;
+  let timer = setTimeout(async function tick() {
+    if (!document.hidden) {
+      const result = await load();
+      if (isStopped) return;
+      listener(result);
+    }
+    timer = setTimeout(tick, document.hidden ? 1000 : intervalMs);
+  });
+  return () => {
+    isStopped = true;
+    clearTimeout(timer);
+  };
 }

@@ -47,6 +47,9 @@ function parseBody(text: string): unknown {
   }
 }
 
+/** The header in which a node explains why a response may be incomplete or stale. */
+const STALE_HEADER = "diwan-stale";
+
 let isLeaving = false;
 
 /** Navigates to the login form after the session has ended. Later 401 responses do not reload, which would cancel the navigation. */
@@ -64,6 +67,7 @@ export async function send(method: string, target: string, body?: unknown): Prom
   });
   if (response.ok) return response;
   const error = new RequestError(response.status, parseBody(await response.text()), method);
+  error.warning = response.headers.get(STALE_HEADER);
   // The session has expired. A reload leads to the login form. A form keeps its input and shows the error instead.
   const hasExpired = response.status === 401 && method === "GET" && !isLeaving;
   if (hasExpired && !document.querySelector("dialog[open], [data-unsaved]")) location.reload();
@@ -72,6 +76,12 @@ export async function send(method: string, target: string, body?: unknown): Prom
 
 async function request<T>(method: string, target: string, body?: unknown): Promise<T> {
   return parseBody(await (await send(method, target, body)).text()) as T;
+}
+
+/** Returns the body of a response, and the node's warning that it may be incomplete. */
+export async function getWithWarning<T>(target: string): Promise<{ body: T; warning: string | null }> {
+  const response = await send("GET", target);
+  return { body: parseBody(await response.text()) as T, warning: response.headers.get(STALE_HEADER) };
 }
 
 export const get = <T>(target: string) => request<T>("GET", target);

@@ -28,6 +28,9 @@ class Connection {
 export const connection = new Connection();
 
 const subscriptions = new Map<string, { listeners: Set<Listener>; latest?: Update }>();
+const polledWarnings = new Map<object, string>();
+// An effect's teardown reads the previous value of reactive state, so the comparison uses this copy.
+let shownWarnings = "";
 let source: EventSource | undefined;
 let timer: ReturnType<typeof setTimeout> | undefined;
 
@@ -51,8 +54,18 @@ function connectAfter(delayMs: number): void {
 }
 
 function collectWarnings(): void {
-  const warnings = [...new Set([...subscriptions.values()].flatMap(({ latest }) => latest?.warning ?? []))];
-  if (warnings.join() !== connection.warnings.join()) connection.warnings = warnings;
+  const streamed = [...subscriptions.values()].flatMap(({ latest }) => latest?.warning ?? []);
+  const warnings = [...new Set([...streamed, ...polledWarnings.values()])];
+  if (warnings.join() === shownWarnings) return;
+  shownWarnings = warnings.join();
+  connection.warnings = warnings;
+}
+
+/** Shows the warning of a polled response above the page, until `owner` replaces or clears it. */
+export function setPolledWarning(owner: object, warning: string | null | undefined): void {
+  if (warning) polledWarnings.set(owner, warning);
+  else polledWarnings.delete(owner);
+  collectWarnings();
 }
 
 function markAlive(): void {

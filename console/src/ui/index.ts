@@ -31,4 +31,5 @@ export { default as Stat } from "./Stat.svelte";
 export { default as Table } from "./Table.svelte";
 export { default as Tabs } from "./Tabs.svelte";
 export { default as Time } from "./Time.svelte";
-export type { Column, Language, Option, Series, SyntaxProblem, Tone } from "./types";
+export { default as Warnings } from "./Warnings.svelte";
+export type { Column, Language, Marker, Option, Series, SyntaxProblem, Tone } from "./types";

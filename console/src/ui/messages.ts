@@ -43,6 +43,11 @@ export const m = defineMessages({
   wholeWord: ["Whole word", "全词匹配"],
   noData: ["No data in this period", "该时间段内没有数据"],
   limit: ["Limit", "阈值"],
+  exemplars: ["Example traces", "示例链路"],
+  openExemplar: [
+    (value: string, time: string) => `Open the trace with ${value} at ${time}`,
+    (value, time) => `打开 ${time} 的链路（${value}）`,
+  ],
   moreSeries: [(count: number) => `and ${plural(count, "more series", "more series")}`, (count) => `另有 ${count} 条序列`],
   operation: ["Operation", "操作"],
   client: ["Client address", "客户端地址"],

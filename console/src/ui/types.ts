@@ -58,3 +58,11 @@ export interface Series {
   /** A hexadecimal colour with six digits. The default comes from `PALETTE`. */
   color?: string;
 }
+
+/** An event that a chart shows as a vertical line. */
+export interface Marker {
+  time_ms: number;
+  label: string;
+  color: string;
+  href?: string;
+}

@@ -51,13 +51,20 @@ export async function startNode({ args = [], config = "", login = false } = {}) 
     config += `\n[console]\nlisten = "${host}:8443"\ncertificate = "${file(`${host}.pem`)}"\nkey = "${file(`${host}.key`)}"\n`;
   }
   writeFileSync(file("diwan.toml"), config);
-  const child = spawn(DIWAN, ["server", "--host", host, "--data", file("data"), "--config", file("diwan.toml"), ...args]);
-  const exited = once(child, "exit");
-  const children = [child];
+  const children = [];
   const kill = () => children.forEach((one) => one.kill("SIGKILL"));
   process.on("exit", kill);
   let log = "";
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (log += text));
+  let child;
+  let exited;
+
+  function startProcess() {
+    child = spawn(DIWAN, ["server", "--host", host, "--data", file("data"), "--config", file("diwan.toml"), ...args]);
+    exited = once(child, "exit");
+    children.push(child);
+    for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (log += text));
+  }
+  startProcess();
 
   const url = `http://${host}:8790`;
   const node = {
@@ -78,6 +85,14 @@ export async function startNode({ args = [], config = "", login = false } = {}) 
     spawn(...words) {
       children.push(spawn(DIWAN, words, { cwd: directory, stdio: "ignore" }));
       return children.at(-1);
+    },
+    /** Kills the node and starts it again with its data. */
+    async restart() {
+      child.kill("SIGKILL");
+      await exited;
+      startProcess();
+      node.pid = child.pid;
+      await until("the restarted node", () => node.get("/readyz").then(hasStartedRoles), 60_000);
     },
     async stop() {
       kill();

@@ -46,6 +46,9 @@
       <Select label={m.compareFrom} options={options(from)} bind:value={() => from, (number) => setQuery({ from: number, to })} />
       <span class="muted" aria-hidden="true">→</span>
       <Select label={m.compareTo} options={options(to)} bind:value={() => to, (number) => setQuery({ from, to: number })} />
+      {#if from && from < to}
+        <RollbackAction standalone {item} number={from} {listeners} disabled={before.loading || before.data?.md5 === item.live?.md5} />
+      {/if}
     {/snippet}
     <ErrorNotice error={before.error ?? after.error} />
     <div aria-busy={before.loading || after.loading}>

@@ -5,7 +5,15 @@
   import { itemName, itemPath, releaseLanguage } from "./item";
   import { m } from "./messages";
 
-  const { item, number, listeners, disabled }: { item: ConfigItem; number: number; listeners: number; disabled: boolean } = $props();
+  interface Props {
+    item: ConfigItem;
+    number: number;
+    listeners: number;
+    disabled: boolean;
+    /** A full-size button that names the release, for use outside a table. */
+    standalone?: boolean;
+  }
+  const { item, number, listeners, disabled, standalone = false }: Props = $props();
 
   /** The current release at the time the dialog opened. The rollback fails if it has changed since. */
   let reviewed: Release | null | undefined = $state.raw();
@@ -13,10 +21,11 @@
 </script>
 
 <Action
-  small
+  small={!standalone}
   wide
   {disabled}
-  label={m.rollBack}
+  label={standalone ? m.rollBackTitle(number) : m.rollBack}
+  submit={m.rollBack}
   title={m.rollBackTitle(number)}
   effect="{m.rollBackEffect(itemName(item), number)} {Object.keys(item.grays).length ? m.graysRemain : m.listenersReceive(listeners)}"
   command={cli("config", "rollback", itemName(item), { to: number })}

@@ -1,7 +1,8 @@
 <script lang="ts">
-  import { common, formatNumber, href, pagedList } from "../../lib";
+  import { common, formatNumber, href, links, pagedList, serviceOfAlert, session } from "../../lib";
   import type { ActiveAlert, AlertList } from "../../lib/api";
-  import { Badge, Labels, Notice, Table, Time, type Column } from "../../ui";
+  import { Badge, Labels, Table, Time, Warnings, type Column } from "../../ui";
+  import AddSilence from "./AddSilence.svelte";
   import { m } from "./messages";
 
   const list = pagedList<AlertList>("/metrics/v1/alerts", undefined, { intervalMs: 3000 });
@@ -11,20 +12,33 @@
     { title: m.labels },
     { title: m.value, numeric: true },
     { title: m.since, sort: "since" },
+    { title: common.actions, hideTitle: true },
   ];
 </script>
 
-{#each list.data?.warnings ?? [] as warning, index (index)}<Notice tone="warn">{warning}</Notice>{/each}
-<Table label={m.activeAlerts} {list} rows={list.data?.alerts} {columns} search={common.search} empty={m.noAlerts}>
+<Warnings warnings={list.data?.warnings} />
+<Table label={m.activeAlerts} {list} rows={list.data?.alerts} {columns} key={(alert) => JSON.stringify(alert.labels)} search={common.search} empty={m.noAlerts}>
   {#snippet row(alert)}
     {@const { alertname, ...labels } = alert.labels}
+    {@const service = session.shows("registry") && serviceOfAlert(labels)}
     <td>
       <a href={href("alerts", { tab: "rules", q: alertname })}>{alertname}</a>
       <div class="muted small">{alert.annotations.summary ?? alert.annotations.description}</div>
     </td>
-    <td><Badge tone={alert.fired_ms ? "bad" : "warn"}>{alert.fired_ms ? m.firing : m.pending}</Badge></td>
+    <td>
+      <Badge tone={alert.fired_ms ? "bad" : "warn"}>{alert.fired_ms ? m.firing : m.pending}</Badge>
+      {#if alert.withheld}<div class="muted small">{m.withheld}</div>{/if}
+      {#each alert.silenced_by as id (id)}
+        <div class="small nowrap"><a href={href("alerts", { tab: "silences" })}>{m.silencedBy(id)}</a></div>
+      {/each}
+    </td>
     <td><Labels {labels} /></td>
     <td class="num">{Number.isFinite(Number(alert.value)) ? formatNumber(Number(alert.value)) : alert.value}</td>
     <td class="nowrap"><Time ms={alert.active_ms} relative /></td>
+    <td class="actions">
+      {#if service}<a class="button small ghost" href={service.href} title={m.timelineOf(service.name)}>{m.timeline}</a>{/if}
+      {#if alert.query}<a class="button small ghost" href={links.chart(alert.query)}>{m.chart}</a>{/if}
+      <AddSilence labels={alert.labels} />
+    </td>
   {/snippet}
 </Table>

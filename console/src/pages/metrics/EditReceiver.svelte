@@ -9,15 +9,18 @@
 
   function initial() {
     const known = { name: receiver?.name ?? "", kind: receiver?.kind ?? "webhook", selector: receiver?.selector ?? "" };
-    return { ...known, url: "", secret: "", headers: "", repeatHours: 4, skipResolved: false };
+    return { ...known, url: "", to: "", secret: "", headers: "", repeatHours: 4, skipResolved: false };
   }
   let form = $state(initial());
 
+  const isEmail = $derived(form.kind === "email");
+  const addresses = $derived(isEmail ? form.to.split(/[\s,;]+/).filter(Boolean) : []);
   const isSigned = $derived(form.kind === "dingtalk" || form.kind === "feishu");
   const hasHeaders = $derived(form.kind === "webhook" || form.kind === "alertmanager");
   const settings = $derived({
     kind: form.kind,
-    url: form.url.trim(),
+    url: isEmail ? "" : form.url.trim(),
+    to: addresses,
     secret: (isSigned && form.secret) || undefined,
     headers: (hasHeaders && form.headers) || undefined,
     selector: form.selector.trim() || undefined,
@@ -27,7 +30,8 @@
   // The command reads credentials from files, so that they do not appear in the shell's history.
   const flags = $derived({
     kind: form.kind,
-    "url-file": "FILE",
+    "url-file": !isEmail && "FILE",
+    to: addresses,
     "secret-file": settings.secret && "FILE",
     "headers-file": settings.headers && "FILE",
     match: settings.selector,
@@ -53,7 +57,8 @@
     <Field label={common.name} required disabled={!!receiver} error={existing.includes(form.name) && m.receiverExists} bind:value={form.name} />
     <Field label={common.type} options={optionsOf(receiverKinds)} bind:value={form.kind} />
   </div>
-  <Field label={m.url} required mono bind:value={form.url} />
+  {#if isEmail}<Field label={m.addresses} required mono hint={m.addressesHint} bind:value={form.to} />
+  {:else}<Field label={m.url} required mono bind:value={form.url} />{/if}
   {#if isSigned}<Field label={m.secret} type="password" autocomplete="new-password" bind:value={form.secret} />{/if}
   {#if hasHeaders}<Field label={m.headers} type="textarea" rows={2} mono hint={m.headersHint} bind:value={form.headers} />{/if}
   <div class="fields">

@@ -6,11 +6,12 @@
   import Query from "./Query.svelte";
   import Receivers from "./Receivers.svelte";
   import Rules from "./Rules.svelte";
+  import Silences from "./Silences.svelte";
   import Storage from "./Storage.svelte";
 
   const isAlerts = route.segments[0] === "alerts";
-  const VIEWS = { query: Query, storage: Storage, activeAlerts: ActiveAlerts, rules: Rules, receivers: Receivers };
-  const ids = isAlerts ? (["activeAlerts", "rules", "receivers"] as const) : (["query", "storage"] as const);
+  const VIEWS = { query: Query, storage: Storage, activeAlerts: ActiveAlerts, rules: Rules, silences: Silences, receivers: Receivers };
+  const ids = isAlerts ? (["activeAlerts", "rules", "silences", "receivers"] as const) : (["query", "storage"] as const);
 </script>
 
 <Page title={isAlerts ? m.alerts : m.metrics}>

@@ -1,8 +1,8 @@
 <!-- @component Evaluates a PromQL expression, and shows the result as a chart and a table. -->
 <script lang="ts">
   import { cli, common, fetched, HOUR_MS, param, Period, poll, refresh, url, withQuery } from "../../lib";
-  import type { QueryResult, ResultSeries } from "../../lib/api";
-  import { Card, Chart, Command, ErrorNotice, Field, Notice, PeriodSelect, seriesName, Table, toSeries, type Column } from "../../ui";
+  import type { ExemplarList, QueryResult, ResultSeries } from "../../lib/api";
+  import { Card, Chart, Command, ErrorNotice, Field, PeriodSelect, seriesName, Table, toSeries, Warnings, type Column } from "../../ui";
   import { m } from "./messages";
 
   const STEPS = 240;
@@ -30,6 +30,10 @@
   );
   const [once, repeated] = [fetched<QueryResult>(() => !refreshes && target), poll<QueryResult>(() => refreshes && target, 5000)];
   const resource = $derived(refreshes ? repeated : once);
+  const exemplarTarget = $derived(!!query.value && url("/metrics/v1/exemplars", { query: query.value, time_ms: endMs, since_ms: period.lengthMs }));
+  const exemplarsOnce = fetched<ExemplarList>(() => !refreshes && exemplarTarget);
+  const exemplarsRepeated = poll<ExemplarList>(() => refreshes && exemplarTarget, 5000);
+  const exemplars = $derived((refreshes ? exemplarsRepeated : exemplarsOnce).data);
   const all = $derived(resource.data?.series ?? []);
   const charted = $derived(all.slice(0, CHARTED_MAX).map((one) => toSeries(one, undefined, stepMs)));
   const range: [number, number] = $derived.by(() => {
@@ -92,9 +96,9 @@
 {:else if resource.error}
   <ErrorNotice error={resource.error} />
 {:else}
-  {#each resource.data?.warnings ?? [] as warning, index (index)}<Notice tone="warn">{warning}</Notice>{/each}
+  <Warnings warnings={[...(resource.data?.warnings ?? []), ...(exemplars?.warnings ?? [])]} />
   <Card>
-    <Chart label={query.value} series={charted} {range} height={300} loading={resource.loading} />
+    <Chart label={query.value} series={charted} exemplars={exemplars?.exemplars} {range} height={300} loading={resource.loading} />
     {#if all.length > CHARTED_MAX}<p class="muted small">{m.chartLimit(CHARTED_MAX, all.length)}</p>{/if}
   </Card>
   <Table label={m.series} {resource} rows={resource.data?.series} {columns} search={common.search} empty={m.noSeries} exportName="series">

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { cli, common, del, path, poll, post } from "../../lib";
   import type { ReceiverList, TestResult } from "../../lib/api";
-  import { Action, Table, Time } from "../../ui";
+  import { Action, Table, Time, Warnings } from "../../ui";
   import EditReceiver from "./EditReceiver.svelte";
   import { m, receiverKinds } from "./messages";
 
@@ -15,6 +15,7 @@
   }
 </script>
 
+<Warnings warnings={resource.data?.warnings} />
 <Table label={m.receivers} {resource} {rows} {columns} key={(receiver) => receiver.name} empty={m.noReceivers} emptyHint={m.noReceiversHint}>
   {#snippet toolbar()}<span class="push"><EditReceiver existing={rows?.map(({ name }) => name)} /></span>{/snippet}
   {#snippet row(receiver)}

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { cli, common, DASH, del, formatDuration, href, pagedList, path, put } from "../../lib";
   import type { RuleSummary, RuleSummaryList } from "../../lib/api";
-  import { Action, Badge, Notice, Table, type Column, type Tone } from "../../ui";
+  import { Action, Badge, Table, Warnings, type Column, type Tone } from "../../ui";
   import EditRuleFile from "./EditRuleFile.svelte";
   import { m } from "./messages";
 
@@ -19,7 +19,7 @@
   ];
 </script>
 
-{#each list.data?.warnings ?? [] as warning, index (index)}<Notice tone="warn">{warning}</Notice>{/each}
+<Warnings warnings={list.data?.warnings} />
 <Table label={m.rules} {list} rows={list.data?.rules} {columns} key={(row) => `${row.file}/${row.name}`} search={m.searchRules}>
   {#snippet toolbar()}<span class="push"><EditRuleFile existing={[BUILT_IN, ...Object.keys(files)]} /></span>{/snippet}
   {#snippet row({ name, file, state, query, for_ms, error })}

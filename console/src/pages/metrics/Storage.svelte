@@ -2,7 +2,7 @@
 <script lang="ts">
   import { formatBytes, formatNumber, href, poll } from "../../lib";
   import type { MetricsStatus } from "../../lib/api";
-  import { Load, Notice, Stat, Table } from "../../ui";
+  import { Load, Stat, Table, Warnings } from "../../ui";
   import { m } from "./messages";
 
   const resource = poll<MetricsStatus>("/metrics/v1/status", 10_000);
@@ -18,7 +18,7 @@
 <Load {resource}>
   {#snippet children({ nodes, warnings })}
     {@const sum = (key: "series" | "samples" | "bytes" | "targets" | "failing_targets") => nodes.reduce((total, node) => total + node[key], 0)}
-    {#each warnings as warning, index (index)}<Notice tone="warn">{warning}</Notice>{/each}
+    <Warnings {warnings} />
     <div class="stats">
       <Stat label={m.activeSeries} value={formatNumber(sum("series"))} />
       <Stat label={m.samples} value={formatNumber(sum("samples"))} />

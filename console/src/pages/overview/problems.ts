@@ -1,6 +1,6 @@
 // Turns the response of `/overview` into the problem cards.
 
-import { formatAge, formatBytes, formatNumber, formatPercent, formatRelative, href, links } from "../../lib";
+import { formatAge, formatBytes, formatNumber, formatPercent, formatRelative, href, links, serviceOfAlert } from "../../lib";
 import type { ClusterStatus, ConsumerGroup, NodeDetails, Overview } from "../../lib/api";
 import { m } from "./messages";
 
@@ -166,7 +166,7 @@ function serviceProblems({ unavailable_services, open_breakers, failing_services
     ...problem(firing_alerts, { ...alerts, title: m.firingAlerts, advice: m.firingAlertsAdvice }, ({ labels, annotations }) => ({
       name: labels.alertname ?? "",
       detail: annotations.summary,
-      href: href("alerts"),
+      href: serviceOfAlert(labels)?.href ?? href("alerts"),
     })),
   ];
 }

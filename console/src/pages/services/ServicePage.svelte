@@ -8,6 +8,7 @@
   import { m } from "./messages";
   import Related from "./Related.svelte";
   import Subscribers from "./Subscribers.svelte";
+  import Timeline from "./Timeline.svelte";
 
   /** The metadata keys in which SOFARPC, Dubbo and Spring Cloud register the application's name. */
   const APPLICATION_KEYS = ["appName", "application", "spring.application.name"];
@@ -20,6 +21,7 @@
   const application = $derived(endpoints.flatMap(({ metadata }) => APPLICATION_KEYS.map((key) => metadata[key])).find(Boolean) ?? name);
   const tabs = $derived([
     { id: "overview", label: common.overview },
+    { id: "timeline", label: m.timeline },
     { id: "subscribers", label: m.subscribers },
     ...(resource.data?.callable ? [{ id: "call", label: m.callMethod }] : []),
     { id: "history", label: common.history },
@@ -36,6 +38,9 @@
       <Tabs {tabs}>
         {#snippet children(tab)}
           {#if tab === "subscribers"}<Subscribers service={list.service} />
+          {:else if tab === "timeline"}
+            {@const registered = { name: list.name, group: list.group, ips: [...new Set(endpoints.map(({ ip }) => ip))].sort() }}
+            <Timeline subject={{ application, namespace: list.namespace, registered }} />
           {:else if tab === "call"}<CallForm {list} />
           {:else if tab === "history"}<History object={list.service} />
           {:else}

@@ -87,6 +87,39 @@ export const m = defineMessages({
   returned: ["Returned", "调用成功"],
   threw: ["Threw an exception", "抛出异常"],
 
+  timeline: ["Timeline", "时间线"],
+  events: ["Changes and alerts", "变更与告警"],
+  event: ["Event", "事件"],
+  noEvents: ["No changes or alerts in this period", "该时间段内没有变更或告警"],
+  callsAndErrors: ["Calls and errors per second", "每秒调用数与错误数"],
+  calls: ["Calls", "调用"],
+  responseTime: ["Latency", "耗时"],
+  p99: ["p99", "p99"],
+  mean: ["Mean", "平均"],
+  failedTraces: ["Failed traces", "失败的链路"],
+  released: [(dataId: string, number: number) => `${dataId}: release ${number}`, (dataId, number) => `${dataId}：版本 ${number}`],
+  grayReleased: [(dataId: string, number: number) => `${dataId}: gray release ${number}`, (dataId, number) => `${dataId}：灰度版本 ${number}`],
+  sameAddress: ["Watched from the address of an instance", "由实例所在地址的客户端监听"],
+  rulesChanged: [(revision: number) => `Rules: revision ${revision}`, (revision) => `规则：版本 ${revision}`],
+  instancesAppeared: [(count: number) => `Available instances: ${count}`, (count) => `可用实例：${count}`],
+  instancesChanged: [
+    (before: number, after: number) => `Available instances: ${before} → ${after}`,
+    (before, after) => `可用实例：${before} → ${after}`,
+  ],
+  alertFired: [(name: string) => `${name} fired`, (name) => `${name} 触发`],
+  alertWasFiring: [(name: string) => `${name} was already firing`, (name) => `${name} 此前已触发`],
+  alertResolved: [(name: string) => `${name} resolved`, (name) => `${name} 恢复`],
+  sourceFailed: [
+    (source: string, reason: string) => `The timeline is incomplete (${source}): ${reason}`,
+    (source, reason) => `时间线不完整（${source}）：${reason}`,
+  ],
+  tooManyConfigs: [
+    (count: number) => `The timeline shows the releases of only ${count} configurations.`,
+    (count) => `时间线仅显示 ${count} 个配置的发布记录。`,
+  ],
+  severalServices: ["Several registered services have this name:", "有多个同名的已注册服务："],
+  notRegistered: ["No registered service has this name, so the timeline has no instance changes.", "没有该名称的已注册服务，时间线不含实例变更。"],
+
   related: [(application: string) => `Related to ${application}`, (application) => `与 ${application} 相关`],
   relatedHint: ["Objects are matched by the application's name.", "按应用名称匹配。"],
   viewAll: ["View all", "查看全部"],
@@ -104,4 +137,11 @@ export const m = defineMessages({
   groups: ["Consumer groups", "消费者组"],
   noGroups: ["No consumer group has this name.", "没有包含该名称的消费者组。"],
   lag: [(count: string) => `Lag ${count}`, (count) => `堆积 ${count}`],
+});
+
+export const eventKinds = defineMessages({
+  release: ["Configuration", "配置发布"],
+  rules: ["Rules", "规则变更"],
+  instances: ["Instances", "实例变更"],
+  alert: ["Alert", "告警"],
 });

@@ -6,6 +6,7 @@ import { m } from "./messages";
 
 const ATTRIBUTES = [
   ["seata.xid", "transaction", links.transaction],
+  ["http.request.header.tx_xid", "transaction", links.transaction],
   ["saga.id", "saga", links.saga],
   ["messaging.message.id", "message", links.message],
   ["job.run", "jobRun", links.run],
@@ -21,7 +22,8 @@ export interface Related {
 export function relatedTo(spans: Span[]): Related[] {
   const all = spans.flatMap((span) => [
     ...ATTRIBUTES.flatMap(([name, label, link]) => {
-      const id = formatValue(span.attributes[name]);
+      // OpenTelemetry records a header as the list of its values.
+      const id = formatValue([span.attributes[name]].flat()[0]);
       return id ? [{ label: m[label], id, href: link(id) }] : [];
     }),
     ...span.links.map(({ trace }) => ({ label: m.linkedTrace, id: trace, href: links.trace(trace) })),

@@ -1,11 +1,13 @@
 <!-- @component A time series chart with a legend, a tooltip and an optional limit line. -->
 <script lang="ts">
   import { formatCompact, formatTime, theme } from "../../lib";
+  import type { TraceExemplar } from "../../lib/api";
   import ErrorNotice from "../ErrorNotice.svelte";
   import { m } from "../messages";
-  import type { Series } from "../types";
+  import type { Marker, Series } from "../types";
   import { COLORS, PALETTE } from "./colors";
-  import type { Cursor, Plot } from "./plot";
+  import Overlay from "./Overlay.svelte";
+  import type { Cursor, Layout, Plot } from "./plot";
 
   const LEGEND_ENTRIES_MAX = 12;
 
@@ -18,10 +20,13 @@
     limit?: number | null;
     /** The time axis in milliseconds. The default is the extent of the data. */
     range?: [number, number];
+    markers?: Marker[];
+    /** Draws points that link to their traces. */
+    exemplars?: TraceExemplar[];
     height?: number;
     loading?: boolean;
   }
-  const { label, series, format = formatCompact, limit, range, height = 180, loading = false }: Props = $props();
+  const { label, series, format = formatCompact, limit, range, markers = [], exemplars = [], height = 180, loading = false }: Props = $props();
 
   let host: HTMLElement;
   let width = $state(0);
@@ -29,6 +34,7 @@
   let error: unknown = $state.raw();
   let plot: Plot | undefined = $state.raw();
   let cursor: Cursor | undefined = $state.raw();
+  let layout: Layout | undefined = $state.raw();
   import("./plot").then((loaded) => (module = loaded), (thrown) => (error = thrown));
 
   const entries = $derived(series.map((one, index) => ({ ...one, index, color: one.color ?? PALETTE[index % PALETTE.length] })));
@@ -45,11 +51,11 @@
   $effect(() => {
     if (!module || !colors) return;
     const options = { colors: colors.split(","), height, isDark: theme.isDark, format: (value: number) => format(value) };
-    const created = new module.Plot(host, { ...options, oncursor: (moved) => (cursor = moved) });
+    const created = new module.Plot(host, { ...options, oncursor: (moved) => (cursor = moved), onlayout: (drawn) => (layout = drawn) });
     plot = created;
     return () => {
       created.destroy();
-      plot = cursor = undefined;
+      plot = cursor = layout = undefined;
     };
   });
   $effect(() => plot?.update({ series, limit, range }));
@@ -58,6 +64,7 @@
 <ErrorNotice {error} />
 <div class="chart" aria-busy={loading || (!module && !error)} bind:clientWidth={width}>
   <div class="plot" role="img" aria-label={label} style:height="{height}px" bind:this={host}></div>
+  {#if layout}<Overlay {layout} {markers} {exemplars} {format} />{/if}
   {#if !hasData && !loading}<p class="muted small" style:height="{height}px">{m.noData}</p>{/if}
   {#if cursor && hovered.length}
     {@const isLeft = cursor.left < width / 2}
@@ -85,6 +92,7 @@
     {/each}
     {#if entries.length > LEGEND_ENTRIES_MAX}<li class="muted">{m.moreSeries(entries.length - LEGEND_ENTRIES_MAX)}</li>{/if}
     {#if limit != null}<li><i style:background={COLORS.red}></i><span class="muted">{m.limit}</span><strong>{format(limit)}</strong></li>{/if}
+    {#if layout && exemplars.length}<li><i class="point" style:background={COLORS.purple}></i><span class="muted">{m.exemplars}</span></li>{/if}
   </ul>
 </div>
 
@@ -95,6 +103,7 @@
   ul { display: flex; flex-wrap: wrap; gap: 2px 16px; min-height: 22px; padding: 4px 0 0; list-style: none; }
   li, .tooltip div { display: flex; align-items: center; gap: 6px; min-width: 0; }
   i { flex: none; width: 10px; height: 3px; border-radius: 2px; }
+  .point { width: 7px; height: 7px; rotate: 45deg; }
   strong { white-space: nowrap; }
   .tooltip {
     position: absolute; top: 4px; z-index: 2; max-width: max(50%, 170px); padding: 6px 10px; border: 1px solid var(--border);

@@ -14,12 +14,23 @@ export interface Cursor {
   values: (number | null | undefined)[];
 }
 
+/** The plot's drawing area within its host, in CSS pixels, and the extent of its axes. */
+export interface Layout {
+  left: number;
+  top: number;
+  width: number;
+  height: number;
+  times: [number, number];
+  values: [number, number];
+}
+
 export interface PlotOptions {
   colors: string[];
   height: number;
   isDark: boolean;
   format: (value: number) => string;
   oncursor: (cursor: Cursor | undefined) => void;
+  onlayout: (layout: Layout) => void;
 }
 
 export interface PlotData {
@@ -48,12 +59,33 @@ function drawLimit(plot: uPlot, limit: number): void {
   ctx.restore();
 }
 
+/** Returns the values between two gaps, which no line shows. The newest value after an idle period is one. */
+function isolatedPoints({ data }: uPlot, series: number, showsAll: boolean): number[] | null {
+  if (showsAll) return null;
+  const values = Array.from<number | null | undefined>(data[series] ?? []);
+  // A series has the value `undefined` at the times that only other series have. That is not a gap.
+  const own = values.flatMap((value, index) => (value === undefined ? [] : [{ value, index }]));
+  const isolated = own.filter(({ value }, position) => value !== null && own[position - 1]?.value == null && own[position + 1]?.value == null);
+  return isolated.length ? isolated.map(({ index }) => index) : null;
+}
+
+function layoutOf({ bbox, scales: { x, y } }: uPlot): Layout {
+  return {
+    left: bbox.left / uPlot.pxRatio,
+    top: bbox.top / uPlot.pxRatio,
+    width: bbox.width / uPlot.pxRatio,
+    height: bbox.height / uPlot.pxRatio,
+    times: [x?.min ?? 0, x?.max ?? 1],
+    values: [y?.min ?? 0, y?.max ?? 1],
+  };
+}
+
 export class Plot {
   readonly #plot: uPlot;
   readonly #observer: ResizeObserver;
   #data: PlotData = { series: [] };
 
-  constructor(host: HTMLElement, { colors, height, isDark, format, oncursor }: PlotOptions) {
+  constructor(host: HTMLElement, { colors, height, isDark, format, oncursor, onlayout }: PlotOptions) {
     const axis: uPlot.Axis = {
       stroke: isDark ? "#9ca5b6" : "#5a6375",
       font: `11px ${getComputedStyle(host).fontFamily}`,
@@ -65,7 +97,7 @@ export class Plot {
       stroke,
       width: 1.5,
       fill: colors.length <= 2 ? `${stroke}18` : undefined,
-      points: { size: 4 },
+      points: { size: 4, filter: isolatedPoints },
     }));
     const setCursor = ({ cursor: { idx, left = 0 }, data, over }: uPlot) =>
       oncursor(
@@ -87,7 +119,10 @@ export class Plot {
         { ...axis, size: valueAxisWidth, space: 32, values: (_, ticks) => ticks.map((tick) => format(tick)) },
       ],
       series: [{}, ...lines],
-      hooks: { setCursor: [setCursor], draw: [(plot) => this.#data.limit != null && drawLimit(plot, this.#data.limit)] },
+      hooks: {
+        setCursor: [setCursor],
+        draw: [(plot) => this.#data.limit != null && drawLimit(plot, this.#data.limit), (plot) => onlayout(layoutOf(plot))],
+      },
     };
     this.#plot = new uPlot(options, [[], ...colors.map(() => [])], host);
     this.#observer = new ResizeObserver(() => this.#plot.setSize({ width: host.clientWidth, height }));
