@@ -19,7 +19,7 @@ SERVICES = ["gateway", "order", "stock", "account"]
 GATEWAY = "http://127.0.0.1:18080"
 DATABASE_PORT = 13306
 # The ports of the node, MariaDB and the services that another process is most likely to use.
-PORTS = [8080, 8091, 8719, 8790, 8848, 9411, 9603, 9876, DATABASE_PORT, 12200, 18080, 18081, 18082, 18083, 18084, 19999, 20880]
+PORTS = [4318, 8080, 8091, 8719, 8790, 8848, 9411, 9603, 9876, DATABASE_PORT, 12200, 18080, 18081, 18082, 18083, 18084, 19999, 20880]
 # These options shorten the start of a JVM at the cost of its peak speed.
 JAVA_OPTIONS = ["-Xmx400m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 TIMEOUT_S = 300
@@ -91,6 +91,7 @@ class Shop:
         self.start_database()
         for file in sorted(HERE.glob("nacos/*/*")):
             self.diwan("config", "put", f"{file.parent.name}/{file.name}", file)
+        self.diwan("metrics", "rules", "put", HERE / "alerts.yml")
         self.diwan("mq", "topic", "put", "order-placed", "--queues", 4)
         self.diwan("job", "add", "restock", "--app", "stock", "--handler", "restock", "--params", 100, "--cron", "0 0 4 1 1 ?")
         self.spawn("mesh", [self.binary, "mesh", "--node", "127.0.0.1", "--group", "shop", "--name", "entry"])
@@ -123,7 +124,10 @@ class Shop:
         class_path = f"{target}/classes:{(target / 'classpath').read_text()}"
         main = f"com.example.shop.{name}.{name.title()}Application"
         # The client libraries keep their caches and logs in the home directory.
-        command = [program("java"), *JAVA_OPTIONS, f"-Duser.home={self.work / name}", main]
+        options = [*JAVA_OPTIONS, f"-Duser.home={self.work / name}"]
+        if (settings := HERE / name / "agent.properties").exists():
+            options += [f"-javaagent:{target}/opentelemetry-javaagent.jar", f"-Dotel.javaagent.configuration-file={settings}"]
+        command = [program("java"), *options, main]
         database = {"DB_ADDRESS": f"127.0.0.1:{DATABASE_PORT}", "DB_PASSWORD": self.password}
         self.spawn(name, command, CLASSPATH=class_path, XXL_JOB_TOKEN=self.job_token, **database)
 

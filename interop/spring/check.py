@@ -2,6 +2,8 @@
 
 import itertools
 import json
+import os
+import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -143,10 +145,19 @@ def check_orders(shop: Shop) -> None:
     place_orders(shop)
 
 
+def check_incident(shop: Shop) -> None:
+    """Publishes a bad value, and rolls it back from its alert in the console."""
+    script = Path(__file__).resolve().parents[2] / "console/test/shop.mjs"
+    expect("the exit status of the browser test", subprocess.run(["node", script]).returncode, 0)
+    shop.wait_until_settled()
+
+
 def check(shop: Shop) -> None:
     shop.start()
     place_orders(shop)
     passed("orders are committed, shipped and rolled back")
+    if "CHROMIUM" in os.environ:
+        check_incident(shop)
     logs = LogWatcher(shop.work, SERVICES)
 
     # The gateway sends nothing to an instance with weight 0. SOFARPC has its own registration, so orders continue.

@@ -1,11 +1,14 @@
 package com.example.shop.order;
 
+import com.alipay.common.tracer.core.holder.SofaTraceContextHolder;
+import com.alipay.common.tracer.core.span.SofaTracerSpan;
 import com.alipay.sofa.runtime.api.annotation.SofaReference;
 import com.alipay.sofa.runtime.api.annotation.SofaReferenceBinding;
 import com.example.shop.api.AccountService;
 import com.example.shop.api.PriceService;
 import java.util.UUID;
 import org.apache.dubbo.config.annotation.DubboReference;
+import org.apache.seata.core.context.RootContext;
 import org.apache.seata.spring.annotation.GlobalTransactional;
 import org.springframework.http.HttpStatus;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -35,6 +38,7 @@ public class Checkout {
     /** Writes to three databases. If a step fails, Seata undoes the steps before it. */
     @GlobalTransactional(name = "place-order")
     public Order place(String customer, String product, int quantity) {
+        recordTransactionInTrace();
         if (quantity <= 0) {
             throw new ResponseStatusException(HttpStatus.BAD_REQUEST, "the quantity must be positive");
         }
@@ -53,5 +57,13 @@ public class Checkout {
             throw new ResponseStatusException(HttpStatus.PAYMENT_REQUIRED, "the balance is too low");
         }
         return order;
+    }
+
+    /** SOFATracer has no setting that records the ID of the transaction. The stock service shows the agent's setting. */
+    private static void recordTransactionInTrace() {
+        SofaTracerSpan span = SofaTraceContextHolder.getSofaTraceContext().getCurrentSpan();
+        if (span != null) {
+            span.setTag("seata.xid", RootContext.getXID());
+        }
     }
 }
