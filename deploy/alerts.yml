@@ -215,10 +215,10 @@ groups:
         annotations:
           summary: "{{ $value }} rules cannot be evaluated"
       - alert: DiwanAlertsWithheld
-        expr: max by (alert, severity) (diwan_metrics_alerts_withheld) > 0
+        expr: ALERTS_WITHHELD
         for: 1m
         annotations:
-          summary: "{{ $labels.alert }} cannot be confirmed, because the samples of a node are missing"
+          summary: "{{ $labels.withheld_alert }} cannot be confirmed, because the samples of a node are missing"
       - alert: DiwanNotificationsFailing
         expr: sum(diwan_metrics_receivers_failing) > 0 or sum(increase(diwan_metrics_notifications_dropped_total[10m])) > 0
         for: 5m

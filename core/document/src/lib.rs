@@ -16,8 +16,17 @@ pub fn parse(text: &str, is_yaml: bool) -> Result<Node, SyntaxError> {
     // Some editors start a file with a byte order mark.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if is_yaml {
-        yaml::parse_yaml(text)
+        yaml::parse_yaml(text, false)
     } else {
         json::parse_json(text)
     }
+}
+
+/// Parses YAML, but returns `true`, `True` and `FALSE` as strings, as Go does for a string field.
+///
+/// # Errors
+///
+/// Fails if the text is malformed.
+pub fn parse_yaml_without_booleans(text: &str) -> Result<Node, SyntaxError> {
+    yaml::parse_yaml(text.strip_prefix('\u{feff}').unwrap_or(text), true)
 }

@@ -9,8 +9,11 @@ use super::tree::{DEPTH_MAX, Entry, Node, SyntaxError, TAG, Value};
 const VALUES_MAX: usize = 1 << 20;
 
 /// Reads a YAML file and keeps the line of every value.
-pub(crate) fn parse_yaml(text: &str) -> Result<Node, SyntaxError> {
-    let mut builder = TreeBuilder::default();
+pub(crate) fn parse_yaml(text: &str, keeps_booleans_as_text: bool) -> Result<Node, SyntaxError> {
+    let mut builder = TreeBuilder {
+        keeps_booleans_as_text,
+        ..TreeBuilder::default()
+    };
     let mut parser = Parser::new_from_str(text);
     if let Err(error) = parser.load(&mut builder, false) {
         return Err(SyntaxError {
@@ -39,6 +42,7 @@ struct TreeBuilder {
     anchors: HashMap<usize, Node>,
     values: usize,
     error: Option<SyntaxError>,
+    keeps_booleans_as_text: bool,
 }
 
 struct OpenContainer {
@@ -86,9 +90,12 @@ impl<'input> SpannedEventReceiver<'input> for TreeBuilder {
                 }
             }
             Event::Scalar(text, style, anchor, _) => {
-                let value = match style {
-                    ScalarStyle::Plain => parse_plain_scalar(&text),
-                    _ => Value::Text(text.into_owned()),
+                let value = match (style == ScalarStyle::Plain).then(|| parse_plain_scalar(&text)) {
+                    Some(Value::Bool(_)) if self.keeps_booleans_as_text => {
+                        Value::Text(text.into_owned())
+                    }
+                    Some(value) => value,
+                    None => Value::Text(text.into_owned()),
                 };
                 self.add_node(Node { line, value }, anchor);
             }

@@ -148,7 +148,9 @@ fn apply_function(call: &Call, result: &mut GapSensitivity) {
         "rate" | "increase" | "changes" | "resets" | "count_over_time" | "sum_over_time"
         | "max_over_time" => Bias::Down,
         "min_over_time" => Bias::Up,
-        "last_over_time" | "present_over_time" | "irate" | "idelta" => Bias::None,
+        "present_over_time" => Bias::None,
+        // An older sample can take the place of the newest.
+        "last_over_time" | "irate" | "idelta" => Bias::Either,
         "delta" | "deriv" | "predict_linear" | "histogram_quantile" | "histogram_fraction" => {
             Bias::Either
         }

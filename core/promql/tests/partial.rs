@@ -1,8 +1,9 @@
 use diwan_core_promql::FalseResultRisk::{Absence, Distortion, None};
 use diwan_core_promql::{GapSensitivity, Query};
 
-fn analyse(query: &str) -> GapSensitivity {
-    let recorded = |name: &str| (name == "job:orders").then(|| analyse("sum(rate(orders[1h]))"));
+fn gap_sensitivity(query: &str) -> GapSensitivity {
+    let recorded =
+        |name: &str| (name == "job:orders").then(|| gap_sensitivity("sum(rate(orders[1h]))"));
     Query::parse(query).unwrap().gap_sensitivity(&recorded)
 }
 
@@ -25,6 +26,7 @@ fn only_conditions_that_a_gap_can_satisfy_are_at_risk() {
             Distortion,
         ),
         ("avg(up) < 0.5", Distortion),
+        ("time() - last_over_time(backup[2d]) > 90000", Distortion),
         ("absent_over_time(backup_succeeded[1d])", Absence),
         ("sum(increase(orders[1h])) < 1400", Absence),
         ("rate(orders[5m]) == 0", Absence),
@@ -34,7 +36,7 @@ fn only_conditions_that_a_gap_can_satisfy_are_at_risk() {
         ("time() - max(last_success) > 3600", Absence),
         ("errors > 0 and job:orders < 1", Absence),
     ] {
-        assert_eq!(analyse(query).risk, expected, "{query}");
+        assert_eq!(gap_sensitivity(query).risk, expected, "{query}");
     }
 }
 
@@ -46,6 +48,10 @@ fn lookback_period_includes_offsets_subqueries_and_recording_rules() {
         ("max_over_time(rate(x[1m])[10m:])", 11),
         ("job:orders", 65),
     ] {
-        assert_eq!(analyse(query).period.as_secs(), minutes * 60, "{query}");
+        assert_eq!(
+            gap_sensitivity(query).period.as_secs(),
+            minutes * 60,
+            "{query}"
+        );
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
 
 use diwan_core_promql::{Matcher, Operator};
 use diwan_service_role::SamplesError;
@@ -24,6 +25,10 @@ use crate::service::now_ms;
 const REMEMBERED_REQUESTS: usize = 50_000;
 /// The period in which the owner looks for a newer total. A node's own total is at most this old.
 const TOTAL_AGE_MS_MAX: i64 = 130 * 60_000;
+
+/// The time for which an owner may store a request. It is shorter than the timeout after which the
+/// next owner gets the request, so a node that was paused does not add the deltas again.
+const REQUEST_LIFETIME_MS: i64 = 4_000;
 
 /// The hashes of the recent requests, by which a retry differs from a second sender that reports
 /// for the same time.
@@ -55,7 +60,7 @@ fn from_wire_sample((time_ms, bits): WireSample) -> Sample {
     Sample { time_ms, value }
 }
 
-/// A series on its way to the owner of its sender.
+/// A series in a request to the owner of its sender.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct WireSeries {
     key: String,
@@ -208,19 +213,20 @@ impl Metrics {
     }
 
     async fn store_at_owner(&self, sender: &Sender, batch: Batch) -> Result<Drops, SamplesError> {
-        let owners = self.preferred_owners(sender);
-        if owners.is_empty() {
-            return self.store_as_owner(batch).await;
-        }
+        let batch = Arc::new(batch);
+        for node in self.preferred_owners(sender) {
+            let source = batch.clone();
+            let encode = move || {
+                let series = source.series().map(WireSeries::from).collect();
+                PeerRequest::Deltas {
+                    series,
+                    deadline_ms: now_ms() + REQUEST_LIFETIME_MS,
+                }
+                .encode()
+            };
+            let request = spawn_blocking(encode).await.map_err(unavailable_error)?;
 
-        let encode = move || {
-            let request = PeerRequest::Deltas(batch.series().map(WireSeries::from).collect());
-            (request.encode(), batch)
-        };
-        let (request, batch) = spawn_blocking(encode).await.map_err(unavailable_error)?;
-
-        for node in owners {
-            let response = self.peers.caller.request(&node, request.clone()).await;
+            let response = self.peers.caller.request(&node, request).await;
             match response
                 .ok()
                 .and_then(|body| serde_json::from_slice(&body).ok())
@@ -242,12 +248,20 @@ impl Metrics {
                 None => {}
             }
         }
-        self.store_as_owner(batch).await
+        self.store_as_owner(Arc::unwrap_or_clone(batch), i64::MAX)
+            .await
     }
 
     /// Handles [`PeerRequest::Deltas`].
-    pub(crate) async fn store_for_peer(&self, series: Vec<WireSeries>) -> OwnerResponse {
-        match self.store_as_owner(batch_from_wire(series)).await {
+    pub(crate) async fn store_for_peer(
+        &self,
+        series: Vec<WireSeries>,
+        deadline_ms: i64,
+    ) -> OwnerResponse {
+        match self
+            .store_as_owner(batch_from_wire(series), deadline_ms)
+            .await
+        {
             Ok(drops) => {
                 let counts = DropReason::ALL.map(|(reason, _)| drops.count(reason));
                 OwnerResponse::Stored(counts.into(), drops.first_reason().to_owned())
@@ -284,8 +298,16 @@ impl Metrics {
         totals
     }
 
-    async fn store_as_owner(&self, mut batch: Batch) -> Result<Drops, SamplesError> {
+    async fn store_as_owner(
+        &self,
+        mut batch: Batch,
+        deadline_ms: i64,
+    ) -> Result<Drops, SamplesError> {
         let totals = self.newest_totals(&batch).await;
+        if now_ms() > deadline_ms {
+            return Err(unavailable_error("the request has expired"));
+        }
+
         let hash = content_hash(&batch);
         let is_new = self.recent_deltas.lock().insert(hash);
         batch.update_deltas(|key, delta| {

@@ -1,6 +1,6 @@
 //! Evaluates PromQL over the series of all nodes, within the limits of a query.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,6 +39,8 @@ pub(crate) struct QueryContext<'a> {
     pub(crate) metrics: &'a Metrics,
     is_cancelled: &'a dyn Fn() -> bool,
     pub(crate) failed_nodes: FailedNodes,
+    /// The period in which an instant selector finds its sample.
+    pub(crate) lookback_ms: Cell<i64>,
     pub(crate) warnings: RefCell<BTreeSet<String>>,
     memory: RefCell<TelemetryMemory>,
     /// The memory that reading needs, whatever the size of the result.
@@ -101,6 +103,7 @@ impl QueryContext<'_> {
         let options = diwan_core_promql::Options {
             samples_max: self.metrics.options.query_samples_max,
             values_max: VALUES_MAX,
+            lookback_ms: self.lookback_ms.get(),
             is_cancelled: self.is_cancelled,
             reserve_bytes: &|bytes| self.reserve_result(bytes),
             ..Default::default()
@@ -183,6 +186,7 @@ impl Metrics {
                     metrics: &metrics,
                     is_cancelled: &is_cancelled,
                     failed_nodes: FailedNodes::default(),
+                    lookback_ms: Cell::new(diwan_core_promql::Options::default().lookback_ms),
                     warnings: RefCell::default(),
                     memory: RefCell::new(metrics.reserve_memory(work)),
                     reading_bytes: metrics.reading_bytes(),

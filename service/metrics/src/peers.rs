@@ -107,7 +107,10 @@ pub(crate) enum PeerRequest {
     TargetIds,
     Status,
     /// Passes a sender's series to its owner.
-    Deltas(Vec<WireSeries>),
+    Deltas {
+        series: Vec<WireSeries>,
+        deadline_ms: i64,
+    },
     LastSamples(WireSelection),
     Delete {
         selector: WireSelection,
@@ -173,8 +176,12 @@ impl Metrics {
     }
 
     async fn respond(&self, request: PeerRequest) -> Option<Bytes> {
-        if let PeerRequest::Deltas(series) = request {
-            let response = self.store_for_peer(series).await;
+        if let PeerRequest::Deltas {
+            series,
+            deadline_ms,
+        } = request
+        {
+            let response = self.store_for_peer(series, deadline_ms).await;
             return serde_json::to_vec(&response).ok().map(Bytes::from);
         }
         self.respond_from_store(request).await
@@ -217,7 +224,7 @@ impl Metrics {
             PeerRequest::Delete { selector, dry_run } => {
                 json!(self.delete_local_series(&selector.into_selection()?, dry_run))
             }
-            PeerRequest::Deltas(_) => return None,
+            PeerRequest::Deltas { .. } => return None,
             PeerRequest::Targets => json!(self.targets.lock().reports()),
             PeerRequest::TargetIds => json!(self.targets.lock().configured),
             PeerRequest::Status => json!(self.status()),

@@ -163,7 +163,7 @@ pub(crate) fn scalar_text(entry: &Entry) -> ParseResult<&str> {
 }
 
 pub(crate) fn parse_yaml(text: &str) -> ParseResult<Node> {
-    diwan_core_document::parse(&text.replace("\r\n", "\n"), true)
+    diwan_core_document::parse_yaml_without_booleans(&text.replace("\r\n", "\n"))
         .map_err(|error| error_at_line(error.line, error.problem))
 }
 

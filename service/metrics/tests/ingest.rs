@@ -110,6 +110,22 @@ async fn deltas_through_a_load_balancer_add_up_also_while_nodes_fail() {
 }
 
 #[tokio::test]
+async fn an_owner_ignores_deltas_that_arrive_after_their_deadline() {
+    let node = start_single_node(|_| {}).await;
+    let sample = (now_ms(), 10.0_f64.to_bits());
+    let series = json!({ "key": "__name__\0orders_total\0", "samples": [sample], "exemplars": [], "delta": [null, true] });
+
+    for (deadline_ms, expected) in [(now_ms() - 1, &[][..]), (i64::MAX, &[10.0])] {
+        let request = json!({ "Deltas": { "series": [series], "deadline_ms": deadline_ms } });
+        node.metrics
+            .handle_peer(&Bytes::from(request.to_string()))
+            .await
+            .unwrap();
+        assert_eq!(node.query_values("orders_total").await, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_sample_that_the_remote_target_rejects_costs_no_other_sample() {
     // Like Prometheus, the target rolls back a whole request for one old sample.
     let accepted = Arc::new(AtomicUsize::new(0));

@@ -107,7 +107,7 @@ async fn a_failed_lookup_keeps_its_targets_and_is_reported() {
     let job = format!(
         "- job_name: a
   file_sd_configs: [{{files: ['*.json'], refresh_interval: 100ms}}]
-  http_sd_configs: [{{url: 'http://{address}/targets', refresh_interval: 100ms}}]"
+  http_sd_configs: [{{url: 'http://{address}/targets?token=secret', refresh_interval: 100ms}}]"
     );
     apply_jobs(&node, &job).await;
     node.wait_for_values("a", &[1.0, 1.0]).await;
@@ -116,7 +116,11 @@ async fn a_failed_lookup_keeps_its_targets_and_is_reported() {
     response.lock().0 = StatusCode::BAD_GATEWAY;
     wait_for_discovery_error(&node, "a.json: line 1").await;
     wait_for_discovery_error(&node, "502 Bad Gateway").await;
-    assert_eq!(active_targets(&node).await.len(), 2);
+    let targets = active_targets(&node).await;
+    assert!(
+        targets.len() == 2 && !json!(targets).to_string().contains("secret"),
+        "{targets:?}"
+    );
 
     std::fs::remove_file(directory.path().join("a.json")).unwrap();
     *response.lock() = (StatusCode::OK, "[]".to_owned());

@@ -110,7 +110,21 @@ impl Endpoint {
         })
     }
 
-    /// Returns the URL, without credentials.
+    /// Removes the values of the URL's query from a text of the server, which may quote the request.
+    pub(crate) fn redact_query(&self, text: &str) -> String {
+        // A short value is no token, and is likely to occur in the text by chance.
+        const TOKEN_BYTES_MIN: usize = 6;
+
+        let (_, query) = self.path.split_once('?').unwrap_or_default();
+        let values = query
+            .split('&')
+            .filter_map(|pair| Some(pair.split_once('=')?.1));
+        values
+            .filter(|value| value.len() >= TOKEN_BYTES_MIN)
+            .fold(text.to_owned(), |text, value| text.replace(value, "***"))
+    }
+
+    /// Returns the URL, without its user and password.
     pub fn url(&self) -> String {
         let scheme = if self.origin.is_tls() {
             "https"
@@ -159,5 +173,17 @@ impl Endpoint {
         self.headers.iter().fold(request, |request, (name, value)| {
             request.header(name, value)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_in_the_query_is_removed_from_an_error() {
+        let endpoint = Endpoint::parse("http://localhost/write?db=a&token=token-123", "").unwrap();
+        let text = endpoint.redact_query("cannot POST /write?db=a&token=token-123");
+        assert_eq!(text, "cannot POST /write?db=a&token=***");
     }
 }

@@ -229,7 +229,8 @@ impl Forwarder {
             return Attempt::Delivered;
         }
 
-        let text = format!("{:.200}", String::from_utf8_lossy(response.body()).trim());
+        let text = endpoint.redact_query(&String::from_utf8_lossy(response.body()));
+        let text = format!("{:.200}", text.trim());
         let error = format!("{address}: {status}: {text:?}");
         if (self.0.protocol.is_retried)(status) {
             return retry(

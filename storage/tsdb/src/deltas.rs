@@ -28,8 +28,10 @@ pub(crate) fn accumulate_delta(last: Option<Sample>, sample: Sample, delta: &Del
     let follows_pause =
         |last: Sample| delta.start_ms.is_some() && start_ms > last.time_ms + CONTIGUOUS_MS_MAX;
 
+    // A node that is down may have the previous total at exactly the start, which must not be hidden.
+    let earliest_ms = start_ms + i64::from(last.is_none() && start_ms + 1 < time_ms);
     let baseline = Sample {
-        time_ms: start_ms
+        time_ms: earliest_ms
             .max(time_ms - BASELINE_DISTANCE_MS_MAX)
             .max(after_last_ms),
         value: previous_total,

@@ -35,6 +35,7 @@ fn parse_batch(text: &str, time_ms: i64) -> Batch {
             time_ms,
             is_open_metrics: false,
             labels: &[],
+            ..Scrape::default()
         },
     )
     .unwrap()

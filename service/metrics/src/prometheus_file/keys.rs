@@ -166,6 +166,8 @@ impl FileReader {
             let covers_key =
                 |word: &str| word == key || word == DISCOVERY_SUFFIX && key.ends_with(word);
             if !list_words(keys.ignored).any(covers_key) {
+                // Without a space after its colon, a key includes its value, which may be a password.
+                let key = key.split_inclusive(':').next().unwrap_or_default();
                 let expected = Vec::from_iter(list_words(keys.supported)).join(", ");
                 let message = format!(
                     "unknown key `{key:.100}` in {}: expected {expected}",

@@ -25,7 +25,7 @@ pub(crate) use applied::read_local_copy;
 pub(crate) use http::{Authorization, HttpSettings, Secret};
 pub(crate) use job::{PageSettings, ScrapeJob};
 use keys::FileReader;
-pub(crate) use relabel::{LabelSet, RelabelError, relabel};
+pub(crate) use relabel::{LabelSet, RelabelError, apply_relabelling};
 pub(crate) use sources::{
     ADDRESS_LABEL, DiscoverySource, Lookup, RecordType, TargetGroup, parse_target_groups,
 };

@@ -137,7 +137,10 @@ impl RelabelRule {
 }
 
 /// Applies rules in their order. Returns false if one of them drops the labels.
-pub(crate) fn relabel(rules: &[RelabelRule], labels: &mut LabelSet) -> Result<bool, RelabelError> {
+pub(crate) fn apply_relabelling(
+    rules: &[RelabelRule],
+    labels: &mut LabelSet,
+) -> Result<bool, RelabelError> {
     labels.retain(|_, value| !value.is_empty());
     for rule in rules {
         if !rule.apply(labels)? {

@@ -51,6 +51,7 @@ fn each_relabelling_action_changes_labels_as_in_prometheus() {
             "regex: (a), replacement: c_$1, action: labelmap",
             Some("a=foo b=Bar c_a=foo"),
         ),
+        ("target_label: b, replacement: True", Some("a=foo b=True")),
         ("regex: a, action: labeldrop", Some("b=Bar")),
         ("regex: a, action: labelkeep", Some("a=foo")),
         (
@@ -65,7 +66,7 @@ fn each_relabelling_action_changes_labels_as_in_prometheus() {
         let file = parse_job(&format!("relabel_configs: [{{{rule}}}]")).unwrap();
         let mut labels = parse_labels("a=foo b=Bar");
 
-        let is_kept = relabel(&file.jobs[0].relabelling, &mut labels).unwrap();
+        let is_kept = apply_relabelling(&file.jobs[0].relabelling, &mut labels).unwrap();
         assert_eq!(
             is_kept.then_some(labels),
             expected.map(parse_labels),
@@ -79,7 +80,7 @@ fn relabelling_cannot_grow_a_value_without_bound() {
     let rules = ["{source_labels: [a, a], target_label: a}"; 40].join(",");
     let file = parse_job(&format!("relabel_configs: [{rules}]")).unwrap();
 
-    let result = relabel(&file.jobs[0].relabelling, &mut parse_labels("a=1"));
+    let result = apply_relabelling(&file.jobs[0].relabelling, &mut parse_labels("a=1"));
     assert_eq!(result, Err(RelabelError));
 }
 
@@ -117,6 +118,10 @@ fn an_invalid_job_is_rejected_with_its_cause() {
         (
             "static_configs: [{targets: ['http://a']}]",
             "a target is HOST:PORT",
+        ),
+        (
+            "basic_auth: {password:secret}",
+            "unknown key `password:` in",
         ),
         ("scrape_interval: 15", "expected a duration"),
         (

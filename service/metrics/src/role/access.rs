@@ -55,6 +55,8 @@ pub(super) fn guarded_routes(
     };
     let routes = Router::new()
         .route("/-/healthy", get("Diwan is healthy.\n"))
+        // Most copies of `prometheus.yml` have a job for this port, whose `up` must not be 0.
+        .route("/metrics", get("prometheus_ready 1\n"))
         .route("/-/ready", get("Diwan is ready.\n"))
         .merge(metrics.write_routes().route_layer(from_fn(require_token)))
         .merge(login.require_role(Role::Viewer, rejection_response, metrics.query_routes()));

@@ -25,6 +25,8 @@ struct LastObservation {
     missing_nodes: BTreeSet<String>,
     /// The time before which the absence of the condition does not end the alert.
     held_until_ms: i64,
+    /// The first evaluation without the condition, while the alert is held.
+    absent_since_ms: Option<i64>,
 }
 
 /// The leader's view of the alerts of one rule.
@@ -45,6 +47,8 @@ pub(super) struct EvaluationScope<'a> {
     /// The nodes whose samples the result lacks.
     pub(super) missing_nodes: &'a BTreeSet<String>,
     pub(super) sensitivity: GapSensitivity,
+    /// The alerts that rest on samples from before the gap. A missing node may have newer ones.
+    pub(super) unconfirmed: &'a BTreeSet<u64>,
 }
 
 /// Shortens the values so that they fit in [`PAIRS_BYTES_MAX`]. Short values are kept whole.
@@ -130,6 +134,25 @@ impl TrackedAlerts {
         Some((first_ms, scope.time_ms))
     }
 
+    /// Returns the time since which nodes have been missing, if some are missing at `time_ms`.
+    pub(super) fn gap_age_ms(&self, time_ms: i64) -> i64 {
+        let recent_gap = self
+            .gap_ms
+            .filter(|(_, last_ms)| time_ms - last_ms < GRACE_MS);
+        recent_gap.map_or(0, |(first_ms, _)| time_ms - first_ms)
+    }
+
+    /// Returns the time from which a pending alert counts towards `for`. That excludes a period in
+    /// which it was only held, or two short incidents would add up to an alert.
+    fn resumed_active_ms(&self, id: u64, logged: &Alert, time_ms: i64) -> i64 {
+        let observation = self
+            .observations
+            .get(&id)
+            .filter(|_| logged.fired_ms.is_none());
+        let absent_since_ms = observation.and_then(|observation| observation.absent_since_ms);
+        logged.active_ms + absent_since_ms.map_or(0, |since_ms| time_ms - since_ms)
+    }
+
     /// Returns whether the gap alone could have made the rule's condition true.
     fn is_result_doubtful(&self, scope: &EvaluationScope<'_>) -> bool {
         let Some((first_ms, _)) = self.gap_ms else {
@@ -169,10 +192,15 @@ impl TrackedAlerts {
         // An alert in the result fires once its duration has passed, unless a gap may have caused it.
         for (id, mut alert) in current {
             let previous = logged.get(&id);
-            alert.active_ms = previous.map_or(time_ms, |logged_alert| logged_alert.active_ms);
+            alert.active_ms = previous.map_or(time_ms, |logged_alert| {
+                self.resumed_active_ms(id, logged_alert, time_ms)
+            });
             alert.fired_ms = previous.and_then(|logged_alert| logged_alert.fired_ms);
             if alert.fired_ms.is_none() && time_ms - alert.active_ms >= rule.for_ms {
-                if is_doubtful {
+                let began_in_gap = next
+                    .gap_ms
+                    .is_some_and(|(first_ms, _)| alert.active_ms >= first_ms);
+                if is_doubtful || began_in_gap && scope.unconfirmed.contains(&id) {
                     next.withheld.insert(id);
                 } else {
                     alert.fired_ms = Some(time_ms);
@@ -185,6 +213,7 @@ impl TrackedAlerts {
                 LastObservation {
                     missing_nodes: missing_nodes.clone(),
                     held_until_ms: i64::MIN,
+                    absent_since_ms: None,
                 },
             );
         }
@@ -194,13 +223,15 @@ impl TrackedAlerts {
             if next.alerts.contains_key(id) {
                 continue;
             }
-            // An alert without a sighting comes from an earlier leader or from before a restart.
+            // An alert without an observation comes from an earlier leader or from before a restart.
             let mut observation = self.observations.get(id).cloned().unwrap_or_default();
             if !self.observations.contains_key(id)
                 || !missing_nodes.is_subset(&observation.missing_nodes)
             {
                 observation.held_until_ms = time_ms + GRACE_MS;
             }
+
+            observation.absent_since_ms.get_or_insert(time_ms);
 
             let mut alert = self.with_latest_values(*id, previous);
             if time_ms >= observation.held_until_ms {

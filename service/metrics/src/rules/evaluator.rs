@@ -12,9 +12,10 @@ use diwan_wire_samples::Batch;
 
 use super::RuleError;
 use super::alerting::{EvaluationScope, TrackedAlerts, instantiate_alerts};
-use super::catalog::{ActiveGroup, RuleCatalog};
+use super::catalog::{ActiveGroup, BUILTIN, RuleCatalog};
 use super::file::Rule;
 use super::leader::Leader;
+use super::silences::Silences;
 use super::state::{Alert, Alerts, Rejection, fingerprint};
 use super::template::{TemplateEnvironment, TemplateError, VectorElement};
 use crate::evaluate::{EvaluationTimes, QueryContext};
@@ -178,6 +179,58 @@ fn evaluate_rule_query(
     .map(RuleOutput::Alerts)
 }
 
+/// Returns the alerts that are not in the rule's result if it sees only the samples of the last
+/// `gap_age_ms`. A node that has been missing for that long cannot have replaced those samples.
+fn find_unconfirmed_alerts(
+    context: &QueryContext<'_>,
+    rule: &Rule,
+    alerts: &BTreeMap<u64, Alert>,
+    time_ms: i64,
+    gap_age_ms: i64,
+) -> BTreeSet<u64> {
+    let has_gap = !context.failed_nodes.borrow().is_empty();
+    if !has_gap || alerts.is_empty() || gap_age_ms >= context.lookback_ms.get() {
+        return BTreeSet::new();
+    }
+
+    context.lookback_ms.set(gap_age_ms.max(1));
+    let confirmed = match evaluate_rule_query(context, rule, time_ms, 0) {
+        Ok(RuleOutput::Alerts(confirmed)) => confirmed,
+        _ => BTreeMap::new(),
+    };
+    alerts
+        .keys()
+        .copied()
+        .filter(|id| !confirmed.contains_key(id))
+        .collect()
+}
+
+/// Adds a sample of `ALERTS_WITHHELD` for each withheld alert that is not silenced. It has the
+/// labels of the alert, so that `DiwanAlertsWithheld` reaches the same receivers.
+fn add_withheld_samples(
+    tracked: &TrackedAlerts,
+    silences: &Silences,
+    time_ms: i64,
+    batch: &mut Batch,
+) {
+    let alerts = tracked
+        .withheld
+        .iter()
+        .filter_map(|id| tracked.alerts.get(id));
+    for alert in alerts.filter(|alert| !silences.is_silenced(&alert.labels, time_ms)) {
+        let mut labels = alert.labels.clone();
+        labels.remove("alertname");
+        labels.insert("withheld_alert".to_owned(), alert.name().to_owned());
+        labels.insert(METRIC_NAME.to_owned(), "ALERTS_WITHHELD".to_owned());
+
+        batch.start(&mut Vec::from_iter(labels));
+        batch.push(Sample {
+            time_ms,
+            value: 1.0,
+        });
+    }
+}
+
 /// Returns the samples of the metric `ALERTS`.
 fn alert_samples(alerts: &Alerts, time_ms: i64) -> Batch {
     let mut batch = Batch::default();
@@ -289,23 +342,32 @@ impl Leader {
         index: usize,
         key: &str,
     ) -> Result<(), RuleError> {
+        let last_evaluation = self
+            .rules
+            .lock()
+            .get(key)
+            .map(|last| (last.tracked.clone(), last.series.clone()));
+        let (mut tracked, mut previous_keys) = last_evaluation.unwrap_or_default();
+
         // The query skips the nodes that earlier rules have found missing, and adds to them.
         let group = round.group.clone();
         let missing_nodes = round.missing_nodes.clone();
         let query_ms = round.time_ms - group.group.query_offset_ms;
+        let gap_age_ms = tracked.gap_age_ms(round.time_ms) - group.group.query_offset_ms;
         let read = move |context: &QueryContext<'_>| {
             context.failed_nodes.replace(missing_nodes);
-            let output = evaluate_rule_query(
-                context,
-                &group.group.rules[index],
-                query_ms,
-                group.group.limit,
-            );
-            Ok((output, context.failed_nodes.take()))
+            let rule = &group.group.rules[index];
+            let output = evaluate_rule_query(context, rule, query_ms, group.group.limit);
+            let unconfirmed = match &output {
+                Ok(RuleOutput::Alerts(alerts)) if group.file != BUILTIN => {
+                    find_unconfirmed_alerts(context, rule, alerts, query_ms, gap_age_ms)
+                }
+                _ => BTreeSet::new(),
+            };
+            Ok((output, unconfirmed, context.failed_nodes.take()))
         };
 
-        let output;
-        (output, round.missing_nodes) = self
+        let (output, unconfirmed, missing_nodes) = self
             .metrics
             .run_query(
                 &self.evaluators,
@@ -314,13 +376,7 @@ impl Leader {
                 read,
             )
             .await?;
-
-        let last_evaluation = self
-            .rules
-            .lock()
-            .get(key)
-            .map(|last| (last.tracked.clone(), last.series.clone()));
-        let (mut tracked, mut previous_keys) = last_evaluation.unwrap_or_default();
+        round.missing_nodes = missing_nodes;
 
         // An alerting rule writes its changes to the log, and its samples are those of `ALERTS`.
         let mut batch = match (output?, &round.group.group.rules[index].alerting) {
@@ -337,6 +393,7 @@ impl Leader {
                     time_ms: round.time_ms,
                     missing_nodes: &round.missing_nodes,
                     sensitivity: round.catalog.gap_sensitivity_of(key),
+                    unconfirmed: &unconfirmed,
                 };
                 tracked = Arc::new(tracked.advance(alerting, &logged, alerts, &scope));
                 self.record_transition(
@@ -348,7 +405,10 @@ impl Leader {
                 // The log also has the alerts for which an earlier leader has written samples.
                 Arc::make_mut(&mut previous_keys)
                     .extend(series_keys(&alert_samples(&logged, query_ms)));
-                alert_samples(&tracked.alerts, query_ms)
+
+                let mut batch = alert_samples(&tracked.alerts, query_ms);
+                add_withheld_samples(&tracked, &round.catalog.silences, query_ms, &mut batch);
+                batch
             }
             (RuleOutput::Samples(batch), _) => {
                 // A series may be absent only because its samples are on a missing node.

@@ -53,6 +53,7 @@ pub(crate) const BODY_BYTES_MAX: usize = 3 * file::FILE_BYTES_MAX;
 const REPORT_CLASS: &str = "diwan.metrics.rules";
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
+const UPGRADE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The reason why an evaluation or a change has failed.
 #[derive(Debug, thiserror::Error)]
@@ -239,14 +240,16 @@ impl Rules {
     async fn submit(&self, command: Command) -> Result<u64, RuleError> {
         let host = &self.member()?.host;
 
-        // A leader of an earlier release would drop such a command without a response.
+        // A leader of an earlier release would drop such a command without a response. A new cluster
+        // needs a moment to agree on its version.
         let is_upgraded = || host.state().lock().is_upgraded;
-        if command.needs_upgrade() && !is_upgraded() {
-            host.submit_once(Command::Tick, SUBMIT_TIMEOUT).await??;
-            host.read_barrier(SUBMIT_TIMEOUT).await;
-            if !is_upgraded() {
+        let deadline = tokio::time::Instant::now() + SUBMIT_TIMEOUT;
+        while command.needs_upgrade() && !is_upgraded() {
+            if tokio::time::Instant::now() > deadline {
                 return Err(Rejection::NeedsUpgrade.into());
             }
+            host.submit_once(Command::Tick, SUBMIT_TIMEOUT).await??;
+            tokio::time::sleep(UPGRADE_POLL_INTERVAL).await;
         }
 
         Ok(host.submit_once(command, SUBMIT_TIMEOUT).await??)

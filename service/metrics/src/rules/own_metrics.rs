@@ -1,6 +1,5 @@
 //! The node's own metrics about rules and notifications.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_core_metrics::Readings;
@@ -18,8 +17,6 @@ struct LeaderGauges {
     queued: u64,
     failing_rules: u64,
     failing_receivers: u64,
-    /// The numbers of withheld alerts, by their name and severity.
-    withheld: BTreeMap<[String; 2], u64>,
 }
 
 impl Leader {
@@ -27,20 +24,6 @@ impl Leader {
         let mut gauges = LeaderGauges::default();
         for evaluation in self.rules.lock().values() {
             gauges.failing_rules += u64::from(evaluation.error.is_some());
-
-            let tracked = &evaluation.tracked;
-            for alert in tracked
-                .withheld
-                .iter()
-                .filter_map(|id| tracked.alerts.get(id))
-            {
-                let severity = alert
-                    .labels
-                    .get("severity")
-                    .map_or("warning", String::as_str);
-                let labels = [alert.name().to_owned(), severity.to_owned()];
-                *gauges.withheld.entry(labels).or_default() += 1;
-            }
         }
 
         for status in self.deliveries.lock().values() {
@@ -113,17 +96,6 @@ impl Metrics {
             ),
         ];
         readings.add_all("diwan_metrics_", figures);
-
-        for ([alert, severity], count) in &gauges.withheld {
-            let help = "Alerts that would fire if no node's samples were missing, on the leader";
-            let labels = [("alert", &**alert), ("severity", &**severity)];
-            readings.add(
-                "diwan_metrics_alerts_withheld",
-                help,
-                &labels,
-                *count as f64,
-            );
-        }
 
         for (result, count) in [
             ("ok", &counters.evaluations),

@@ -213,7 +213,7 @@ impl TargetClient {
             )
             .await?;
             let status = response.status();
-            if status.is_success() {
+            if status == StatusCode::OK {
                 return Ok(response);
             }
 

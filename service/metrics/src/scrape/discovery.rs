@@ -153,6 +153,16 @@ impl Discovery {
             }
         }
 
+        if !self.context.metrics.peers.others.borrow().is_empty() {
+            for target in self.targets().filter(|target| target.is_on_loopback()) {
+                report.errors.push(format!(
+                    "job {}: {} is another host for each node, so its series mix these hosts",
+                    target.pool,
+                    target.url()
+                ));
+            }
+        }
+
         report.errors.truncate(ERRORS_MAX);
         report
     }

@@ -1,7 +1,7 @@
 //! Reads the files that `prometheus.yml` refers to.
 //!
-//! They must be in one directory. Otherwise, whoever may store `prometheus.yml` could have any file
-//! of the node sent to a target as a password.
+//! They must be in one directory. Otherwise, an administrator could send any file of the node to a
+//! target as a password.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};

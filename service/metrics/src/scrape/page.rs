@@ -13,7 +13,7 @@ use diwan_wire_samples::{Batch, STALE_MARKER, Sample, key};
 
 use super::target::Target;
 use crate::ingest::from_decode_error;
-use crate::prometheus_file::{LabelSet, PageSettings, relabel};
+use crate::prometheus_file::{LabelSet, PageSettings, apply_relabelling};
 
 /// The usual memory of a page while it is decoded, as a multiple of its size.
 const PAGE_EXPANSION: usize = 4;
@@ -96,7 +96,7 @@ fn relabel_batch(settings: &PageSettings, mut batch: Batch) -> Result<Batch, Sam
         let labels =
             key::labels(series.key).map(|(name, value)| (name.to_owned(), value.to_owned()));
         let mut labels = LabelSet::from_iter(labels);
-        let is_kept = relabel(&settings.relabelling, &mut labels);
+        let is_kept = apply_relabelling(&settings.relabelling, &mut labels);
         if !is_kept.map_err(|error| SamplesError::TooLarge(error.to_string()))? {
             continue;
         }

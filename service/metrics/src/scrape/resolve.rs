@@ -13,7 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::client::TargetClient;
 use super::target::{ScrapeSource, Target};
 use crate::prometheus_file::{
-    ADDRESS_LABEL, LabelSet, RelabelError, ScrapeJob, TargetGroup, relabel,
+    ADDRESS_LABEL, LabelSet, RelabelError, ScrapeJob, TargetGroup, apply_relabelling,
 };
 use crate::rules::INTERVAL_MS_MIN;
 
@@ -107,6 +107,14 @@ fn discovered_labels(job: &ScrapeJob, group: &TargetGroup, address: &str) -> Lab
     labels
 }
 
+/// Removes the query of a discovery server's URL, which can contain a token.
+fn labels_for_display(mut labels: LabelSet) -> LabelSet {
+    if let Some(url) = labels.get_mut("__meta_url") {
+        url.truncate(url.find('?').unwrap_or(url.len()));
+    }
+    labels
+}
+
 /// Returns the query of a target's URL. A label replaces the first value of its parameter.
 fn build_query(job: &ScrapeJob, labels: &LabelSet) -> String {
     let mut parameters = job.parameters.clone();
@@ -169,7 +177,7 @@ fn resolve_target(
     client: &Arc<TargetClient>,
 ) -> Result<Option<Target>, ResolveError> {
     let mut labels = discovered_labels.clone();
-    if !relabel(&job.relabelling, &mut labels)? {
+    if !apply_relabelling(&job.relabelling, &mut labels)? {
         return Ok(None);
     }
 
@@ -183,7 +191,7 @@ fn resolve_target(
         pool: job.name.clone(),
         source: ScrapeSource::Http(endpoint, client.clone()),
         labels: labels.into_iter().collect(),
-        discovered_labels: discovered_labels.clone(),
+        discovered_labels: labels_for_display(discovered_labels.clone()),
         interval,
         timeout,
         page: job.page.clone(),
@@ -214,7 +222,7 @@ pub(crate) fn resolve_job<'a>(
             Ok(Some(target)) => drop(targets.entry(target.id()).or_insert(target)),
             Ok(None) => {
                 result.dropped_count += 1;
-                result.dropped.push(labels);
+                result.dropped.push(labels_for_display(labels));
             }
             Err(error) => result
                 .errors

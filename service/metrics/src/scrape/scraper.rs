@@ -39,7 +39,7 @@ const SUMMARY_METRICS: [&str; 5] = [
 /// The responses that are being received or wait to be decoded. The limit bounds their memory.
 static DOWNLOAD_PERMITS: Semaphore = Semaphore::const_new(256);
 
-/// What this node has to do with a target.
+/// The work of this node for a target.
 #[derive(Clone)]
 pub(super) enum Assignment {
     /// The settings of the target can change, but not its labels or its URL.

@@ -70,6 +70,17 @@ impl Target {
         }
     }
 
+    /// Returns whether the series are named after a loopback address. For a probe, they are named
+    /// after the probed site, and any node's exporter can report on it.
+    pub(super) fn is_on_loopback(&self) -> bool {
+        let instance = self.labels.iter().find(|(name, _)| name == "instance");
+        instance.is_some_and(|(_, address)| {
+            ["localhost:", "127.0.0.1:", "[::1]:"]
+                .iter()
+                .any(|host| address.starts_with(host))
+        })
+    }
+
     /// Returns the name under which the status counts the target's samples.
     pub(super) fn source_name(&self) -> &'static str {
         match self.source {

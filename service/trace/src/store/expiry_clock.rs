@@ -7,7 +7,7 @@ const DRIFT_MS_MAX: u64 = 60_000;
 
 /// Advances with the running time of the process from the last time that it has trusted.
 ///
-/// A clock that is ahead cannot be told from a long downtime. Spans are therefore kept in both
+/// A clock that is ahead looks the same as a long downtime. Spans are therefore kept in both
 /// cases, until the process has run for the retention time and they are old by either account.
 pub(super) struct ExpiryClock {
     trusted_ms: u64,

@@ -34,7 +34,7 @@ pub(in crate::rules) struct Update {
     pub(in crate::rules) expired: u64,
 }
 
-/// What the leader knows about a group beyond the log.
+/// The state of a group that only the leader has.
 #[derive(Clone, Default)]
 pub(in crate::rules) struct GroupMemory {
     /// The time of this leader's last delivered message.

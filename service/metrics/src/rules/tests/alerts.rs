@@ -48,6 +48,7 @@ struct Scenario {
     ledger: RulesLedger,
     tracked: TrackedAlerts,
     sensitivity: GapSensitivity,
+    unconfirmed: BTreeSet<u64>,
     writes: usize,
 }
 
@@ -115,6 +116,7 @@ impl Scenario {
             time_ms,
             missing_nodes: &missing,
             sensitivity: self.sensitivity,
+            unconfirmed: &self.unconfirmed,
         };
         self.tracked = self.tracked.advance(&self.rule, &logged, alerts, &scope);
         let (changed, ended) = self.tracked.differences_from_log(&logged);
@@ -285,6 +287,28 @@ fn an_alert_that_a_missing_node_may_have_caused_stays_pending() {
             assert_eq!(scenario.tracked.withheld.is_empty(), is_firing);
         }
     }
+}
+
+#[test]
+fn time_in_which_a_pending_alert_is_only_held_does_not_count_towards_for() {
+    let mut scenario = Scenario::new(40, 0);
+    scenario.evaluate_at(0, true, &[]);
+    scenario.fail_over();
+    scenario.evaluate_at(10, false, &["b"]);
+
+    let states = [60, 89, 90].map(|second| scenario.evaluate_at(second, true, &["b"]));
+    assert_eq!(states, ["pending", "pending", "firing"]);
+}
+
+#[test]
+fn an_alert_that_rests_on_a_sample_from_before_the_gap_stays_pending() {
+    let mut scenario = Scenario::new(10, 0);
+    scenario.evaluate_at(0, true, &["b"]);
+    scenario.unconfirmed = scenario.tracked.alerts.keys().copied().collect();
+    assert_eq!(scenario.evaluate_at(10, true, &["b"]), "pending");
+
+    scenario.unconfirmed.clear();
+    assert_eq!(scenario.evaluate_at(20, true, &["b"]), "firing");
 }
 
 #[test]
