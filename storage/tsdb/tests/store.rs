@@ -386,7 +386,7 @@ async fn old_blocks_are_deleted_by_age_and_by_size() {
         None,
     )
     .unwrap();
-    wait_for_maintenance(&store, START + 15 * HOUR, || store.size().blocks < 3).await;
+    wait_for_maintenance(&store, START + 15 * HOUR, || store.size().samples == 900).await;
     assert!(
         read_series_values(&store, &select_all())
             .0

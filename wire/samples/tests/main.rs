@@ -181,6 +181,8 @@ fn otlp_points_become_classic_series() {
         r#"s{job="s", quantile="0.5"} 1@0"#,
         r#"target_info{a="[1]", job="s"} 1@0"#,
     ];
+    // The sender has no instance ID, so it gets one that is derived from its attributes.
+    let expected = expected.map(|line| line.replace("job=", "instance=\"b41f37e8\", job="));
     assert_eq!(format_samples(&from_otlp(&request, &[]).unwrap()), expected);
 
     let request =

@@ -54,9 +54,10 @@ impl Proxy {
         request.extend(b"\r\n");
         stream.write_all(&request).await?;
 
-        // Nothing follows the response, because the client speaks first in TLS.
+        // Nothing follows the head of a successful response, because the client speaks first in TLS.
+        let has_whole_head = |bytes: &[u8]| bytes.windows(4).any(|end| end == b"\r\n\r\n");
         let mut response = Vec::new();
-        while !response.ends_with(b"\r\n\r\n") && response.len() < RESPONSE_BYTES_MAX {
+        while !has_whole_head(&response) && response.len() < RESPONSE_BYTES_MAX {
             if stream.read_buf(&mut response).await? == 0 {
                 break;
             }
