@@ -12,7 +12,7 @@ FILES = WORK / "files"
 PAGE = 'requests_total{job="own",instance="",path="/Cart/17"} 3\nrequests_total{exported_job="a",job="b"} 4\ngo_threads 9\n'
 TLS = {"ca_file": f"{FILES}/ca.pem", "cert_file": f"{FILES}/localhost.pem", "key_file": f"{FILES}/localhost.key", "server_name": "localhost"}
 JOBS: dict[str, dict[str, Any]] = {
-    "plain": {"static_configs": [{"targets": [ADDRESS], "labels": {"team": "a", "__param_x": "1 2"}}], "params": {"x": ["0", "3"]}},
+    "plain": {"static_configs": [{"targets": [ADDRESS], "labels": {"team": "a", "__param_y": "1 2"}}], "params": {"x": ["0", "3"]}},
     "honoured": {"honor_labels": True, "basic_auth": {"username": "me", "password_file": f"{FILES}/password"}},
     "redirected": {"metrics_path": "/moved", "authorization": {"credentials": "token"}, "scrape_interval": "2s"},
     "limited": {"sample_limit": 2},
