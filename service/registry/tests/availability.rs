@@ -7,11 +7,11 @@ use diwan_wire_registry::{DataBox, Scope};
 
 use crate::standalone::{CELL, RegistryHarness, service_name};
 
-fn monitored(harness: &RegistryHarness, limit: usize) -> MonitoredServices {
+fn monitored_services(harness: &RegistryHarness, limit: usize) -> MonitoredServices {
     harness.registry.monitored_services(limit, |_| true)
 }
 
-fn available(harness: &RegistryHarness) -> usize {
+fn count_available(harness: &RegistryHarness) -> usize {
     harness
         .registry
         .available_instance_count(&service_name("s"))
@@ -22,20 +22,23 @@ fn only_a_service_that_had_an_instance_is_published() {
     let mut harness = RegistryHarness::new();
     let awaited = [(service_name("s"), 1)];
     harness.subscribe(0, Scope::Global, CELL);
-    assert_eq!(monitored(&harness, 10).published, []);
-    assert_eq!(monitored(&harness, 10).awaited, awaited);
+    assert_eq!(monitored_services(&harness, 10).published, []);
+    assert_eq!(monitored_services(&harness, 10).awaited, awaited);
 
     harness.publish(1, "a", "10.0.0.1:80", 1);
-    assert_eq!(monitored(&harness, 10).awaited, []);
-    assert_eq!(available(&harness), 1);
+    assert_eq!(monitored_services(&harness, 10).awaited, []);
+    assert_eq!(count_available(&harness), 1);
 
     harness
         .registry
         .handle_disconnect(ConnectionId(1), harness.now);
     harness.run(5_000);
-    assert_eq!(monitored(&harness, 10).published, [service_name("s")]);
-    assert_eq!(monitored(&harness, 10).awaited, awaited);
-    assert_eq!(available(&harness), 0);
+    assert_eq!(
+        monitored_services(&harness, 10).published,
+        [service_name("s")]
+    );
+    assert_eq!(monitored_services(&harness, 10).awaited, awaited);
+    assert_eq!(count_available(&harness), 0);
 }
 
 #[test]
@@ -46,14 +49,14 @@ fn unhealthy_disabled_and_retained_instances_are_not_available() {
     for port in 0..20 {
         harness.publish(2, &port.to_string(), &format!("10.0.0.2:{port}"), 1);
     }
-    assert_eq!(available(&harness), 20);
+    assert_eq!(count_available(&harness), 20);
 
     harness
         .registry
         .handle_disconnect(ConnectionId(2), harness.now);
     harness.run(5_000);
     assert_eq!(harness.registry.counts(harness.now).held, 20);
-    assert_eq!(available(&harness), 0);
+    assert_eq!(count_available(&harness), 0);
 }
 
 #[test]
@@ -94,5 +97,5 @@ fn a_lost_service_is_kept_when_there_are_too_many() {
         awaited: vec![(service_name("s"), 1)],
         omitted: 2,
     };
-    assert_eq!(monitored(&harness, 1), expected);
+    assert_eq!(monitored_services(&harness, 1), expected);
 }

@@ -34,10 +34,10 @@ fn envelope_end(annotations: impl IntoIterator<Item = Annotation>) -> Vec<u8> {
     }
 
     let mut end = Vec::new();
-    for (key, texts) in [(r#","warnings":"#, warnings), (r#","infos":"#, infos)] {
-        if !texts.is_empty() {
+    for (key, messages) in [(r#","warnings":"#, warnings), (r#","infos":"#, infos)] {
+        if !messages.is_empty() {
             end.extend(key.as_bytes());
-            write_json(&texts, &mut end);
+            write_json(&messages, &mut end);
         }
     }
     end.push(b'}');

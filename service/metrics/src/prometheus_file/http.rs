@@ -108,12 +108,12 @@ impl FileReader {
             let header = self.read_object(&entry.node, &keys::HEADER)?;
             let name = HeaderName::try_from(name).map_err(|error| names.error_at(name, error))?;
 
-            let texts = [header.get_texts("values")?, header.get_texts("secrets")?].concat();
+            let literals = [header.get_texts("values")?, header.get_texts("secrets")?].concat();
             let files = header
                 .get_texts("files")?
                 .into_iter()
                 .map(|path| Secret::File(path.into()));
-            let values = texts.into_iter().map(Secret::Text).chain(files);
+            let values = literals.into_iter().map(Secret::Text).chain(files);
             headers.extend(values.map(|value| (name.clone(), value)));
         }
         Ok(headers)

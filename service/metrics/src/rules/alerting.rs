@@ -123,10 +123,14 @@ pub(super) fn instantiate_alerts(
 impl TrackedAlerts {
     /// Returns the period in which nodes were missing, unless it has ended long enough ago for
     /// their senders to have caught up.
+    fn recent_gap_ms(&self, time_ms: i64) -> Option<(i64, i64)> {
+        self.gap_ms
+            .filter(|(_, last_ms)| time_ms - last_ms < GRACE_MS)
+    }
+
+    /// Returns the recent gap, extended to this evaluation if nodes are missing now.
     fn current_gap_ms(&self, scope: &EvaluationScope<'_>) -> Option<(i64, i64)> {
-        let recent_gap = self
-            .gap_ms
-            .filter(|(_, last_ms)| scope.time_ms - last_ms < GRACE_MS);
+        let recent_gap = self.recent_gap_ms(scope.time_ms);
         if scope.missing_nodes.is_empty() {
             return recent_gap;
         }
@@ -136,14 +140,12 @@ impl TrackedAlerts {
 
     /// Returns the time since which nodes have been missing, if some are missing at `time_ms`.
     pub(super) fn gap_age_ms(&self, time_ms: i64) -> i64 {
-        let recent_gap = self
-            .gap_ms
-            .filter(|(_, last_ms)| time_ms - last_ms < GRACE_MS);
+        let recent_gap = self.recent_gap_ms(time_ms);
         recent_gap.map_or(0, |(first_ms, _)| time_ms - first_ms)
     }
 
-    /// Returns the time from which a pending alert counts towards `for`. That excludes a period in
-    /// which it was only held, or two short incidents would add up to an alert.
+    /// Returns the time from which a pending alert counts towards `for`. Time without the
+    /// condition is excluded. Otherwise two short incidents would add up to an alert.
     fn resumed_active_ms(&self, id: u64, logged: &Alert, time_ms: i64) -> i64 {
         let observation = self
             .observations
