@@ -51,7 +51,7 @@ async fn build_application(app: App<Settings>) -> Result<App> {
     let app = app.on_ready("early", blocks_in("on_ready"));
     let app = app.on_stop("late", blocks_in("on_stop"));
 
-    // The only required check. A file stands in for the database.
+    // The only required check. A file simulates the database.
     let database_exists = move || {
         let db = db.clone();
         async move {

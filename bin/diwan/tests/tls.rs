@@ -315,7 +315,7 @@ async fn tls_only_rejects_plaintext_on_every_port_whose_clients_have_tls() {
         assert!(node.serves_plaintext(port).await, "{port:?}");
     }
 
-    // A plaintext HTTP client is told why it is rejected.
+    // A plaintext HTTP client gets the reason for its rejection.
     let response = node.get(None, 8848, "/nacos/").await;
     let explanation = "Content-Length: 38\r\nConnection: close\r\n\r\n";
     let (_, body) = response.split_once(explanation).unwrap();

@@ -6,7 +6,7 @@ use diwan_storage_raft::seeded_bugs::{Bug, Bugs};
 
 fn main() {
     // The arguments are the first seed, the number of seeds, and optionally the name of one bug and
-    // a text that the violation must contain.
+    // a string that the violation must contain.
     let mut arguments = std::env::args().skip(1);
     let mut next_number = || {
         arguments

@@ -180,7 +180,7 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
         .map(|id| start_member(root.path(), id, &ids))
         .collect();
 
-    // Two of three members commit the texts "0" to "199", and take a snapshot every 20 entries.
+    // Two of three members commit the values "0" to "199", and take a snapshot every 20 entries.
     let mut window = Vec::new();
     for number in 0..200 {
         window = commit_window(&nodes, 50, &number.to_string()).await;
@@ -205,7 +205,7 @@ async fn referenced_entries_survive_snapshots_restarts_and_joins() {
     let next_window = commit_window(&nodes, 50, "200").await;
     assert_eq!(next_window[..49], window[1..]);
 
-    // Every member, including the new one, can read the texts "151" to "200".
+    // Every member, including the new one, can read the values "151" to "200".
     for node in &nodes {
         let log = node.entries(GROUP).await.unwrap();
         for (number, index) in (151..).zip(&next_window) {
@@ -253,7 +253,7 @@ async fn new_member_catches_up_from_restarted_members() {
     }
     nodes = ids.iter().map(start).collect();
 
-    // It receives the entries that the state refers to, which have the texts "56" to "60".
+    // It receives the entries that the state refers to, which have the values "56" to "60".
     let newest = commit_window(&nodes, 5, "60").await;
     let log = nodes[2].entries(GROUP).await.unwrap();
     for (number, index) in (56..).zip(&newest) {

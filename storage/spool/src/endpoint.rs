@@ -110,7 +110,7 @@ impl Endpoint {
         })
     }
 
-    /// Removes the values of the URL's query from a text of the server, which may quote the request.
+    /// Removes the values of the URL's query from the server's response, which may quote them.
     pub(crate) fn redact_query(&self, text: &str) -> String {
         // A short value is no token, and is likely to occur in the text by chance.
         const TOKEN_BYTES_MIN: usize = 6;

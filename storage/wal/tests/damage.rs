@@ -116,7 +116,7 @@ fn check_random_corruption(seed: u64) {
                     unharmed += 1;
                     repaired_headers += recovery.headers_damaged;
                 } else {
-                    // Corruption in the last batch cannot be told from a torn write.
+                    // Corruption in the last batch looks the same as a torn write.
                     assert_eq!(state, without_last, "seed {seed} {name} {offset}");
                     let position = Position {
                         segment: last.segment,

@@ -86,7 +86,7 @@ fn typed_values_encode_to_the_java_bytes() {
         }
     }
 
-    // The values lie on both sides of each boundary between two encodings.
+    // The values are on both sides of each boundary between two encodings.
     for int in [
         0,
         -16,

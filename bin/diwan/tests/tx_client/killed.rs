@@ -300,7 +300,7 @@ fn check_transfer_results(participants: [&RunningParticipant; 2], results: Vec<T
             _ => panic!("half done: {context}"),
         }
 
-        // The outcome must match what the caller was told, unless it was reported as unknown.
+        // The outcome must match the reported one, unless it was reported as unknown.
         match result {
             Ok(()) => {
                 done += 1;

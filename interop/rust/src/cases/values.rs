@@ -21,7 +21,7 @@ fn some_texts(values: &[&str]) -> Vec<Option<String>> {
     values.iter().map(|text| Some((*text).into())).collect()
 }
 
-/// Runs the cases for scalar values. Many values and lengths lie at the boundaries between
+/// Runs the cases for scalar values. Many values and lengths are at the boundaries between
 /// Hessian's encodings.
 pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
     run_primitive_cases(run, remote).await;

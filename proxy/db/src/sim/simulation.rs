@@ -43,7 +43,7 @@ pub(super) enum Violation {
     PreparedBranches { database: usize, xids: Vec<String> },
     #[error("the total balance is {actual}, expected {expected}")]
     TotalBalance { actual: i64, expected: i64 },
-    /// A transfer is not atomic, or contradicts the outcome that its client was told.
+    /// A transfer is not atomic, or contradicts the outcome reported to its client.
     #[error("transfer {number} is committed on {committed_count} databases: {transfer:?}")]
     Transfer {
         number: u64,
@@ -215,7 +215,7 @@ impl Simulation {
     }
 
     /// Verifies the final state: no branch is still prepared, the total balance is unchanged, and
-    /// each transfer is atomic and has the outcome that its client was told.
+    /// each transfer is atomic and has the outcome reported to its client.
     fn check_invariants(&self) -> Result<SimulationReport, Violation> {
         let mut sum = 0;
         for number in 0..DATABASES {

@@ -247,7 +247,7 @@ impl SpanFilter {
                 PreparedFilter::Attribute(Vec::new(), services.collect())
             }
             Self::Field(SpanField::Name, test) => {
-                // Names share their table with all other texts, which need not be tested.
+                // Names share their table with all other strings, which need not be tested.
                 let mut is_name = vec![false; columns.texts.len()];
                 for name in &columns.name {
                     if let Some(is_name) = is_name.get_mut(*name as usize) {

@@ -110,7 +110,7 @@ const COMPARISONS: [(&str, Comparison); 7] = [
     (">", Comparison::Greater),
 ];
 
-/// The reason why a text is not a [`Condition`]. Each variant contains the text.
+/// The reason why a string is not a [`Condition`]. Each variant contains the string.
 #[derive(Debug, thiserror::Error)]
 pub enum ConditionError {
     #[error("{0:?} contains more than one condition: pass each separately, and all must match")]

@@ -59,7 +59,7 @@ struct ScheduleRun {
     transactions: Vec<i64>,
     /// The branches that have registered and have not failed in their first phase.
     registered_branches: BTreeSet<i64>,
-    /// By transaction, whether its client was told that it commits.
+    /// By transaction, whether a commit was reported to its client.
     acknowledged_commits: BTreeMap<i64, bool>,
     /// By transaction and branch, whether the branch has executed a commit or a rollback.
     executed_commits: BTreeMap<i64, BTreeMap<i64, bool>>,

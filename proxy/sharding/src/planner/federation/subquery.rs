@@ -497,7 +497,7 @@ impl<'s> QueryAnalysis<'_, 's> {
         })
     }
 
-    /// Returns whether `span` lies in a select list, a GROUP BY clause or an ORDER BY clause.
+    /// Returns whether `span` is in a select list, a GROUP BY clause or an ORDER BY clause.
     fn is_in_result_clause(&self, span: Span) -> bool {
         self.names.blocks.iter().any(|block| {
             let items = block.select.iter().flat_map(|select| {

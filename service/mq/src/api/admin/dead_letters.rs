@@ -35,7 +35,7 @@ fn oldest_dead_letters(state: &Broker, group: &str, limit: usize) -> Vec<(u32, u
 }
 
 /// Lists one page of a group's dead letters, log by log and the oldest first. The query can filter
-/// them by a text in the body.
+/// them by a string in the body.
 pub(super) async fn list_dead_letters(
     messages: MessageLog,
     call: ApiRequest,

@@ -175,7 +175,7 @@ async fn poll_queue(
                 tokio::task::yield_now().await;
             }
             ScanResult::Reset(next) => {
-                // The consumer is told about a reset once, which the log records.
+                // The consumer is notified of a reset once, which the log records.
                 let acknowledgement = Command::ResetKnown {
                     group: pull.group.clone(),
                     topic: pull.topic.clone(),
