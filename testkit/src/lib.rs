@@ -8,6 +8,7 @@
 //! Most functions panic on an error, which fails the test.
 #![allow(clippy::unwrap_used, reason = "a panic fails the calling test")]
 
+mod blocking_load;
 mod builder;
 mod cluster;
 mod external_stores;
@@ -16,9 +17,9 @@ mod node;
 mod ports;
 mod process;
 mod s3_server;
-mod slow_machine;
 mod wait;
 
+pub use blocking_load::BlockingLoadStateMachine;
 pub use builder::{NodeBuilder, STABLE_ELECTION_TIMEOUT_MS, diwan_command};
 pub use cluster::{Cluster, wait_for_leader};
 pub use external_stores::{Etcd, PgBouncer, Postgres};
@@ -28,7 +29,6 @@ pub use ports::{free_address, free_host, free_port, free_ports, lock_fixed_port}
 pub use process::{KillOnDrop, Process, decode_output, send_signal};
 pub use rustix::process::Signal;
 pub use s3_server::{S3Health, S3Server, S3State};
-pub use slow_machine::SlowMachine;
 pub use wait::{
     Outcome, eventually, eventually_async, eventually_value, eventually_value_async,
     eventually_within, wait_for_listener, wait_timeout,

@@ -70,7 +70,7 @@ fn connection_loss_before_prepare_rolls_back_all_branches() {
 
 #[test]
 #[ignore = "needs a database server"]
-fn connection_loss_after_the_decision_commits_in_recovery() {
+fn recovery_commits_a_branch_that_lost_its_connection_after_the_decision() {
     let (running, relays, mut client) = start_bank("after");
     begin_transfer(&mut client);
     let cut = relays[1].set_trigger(Trigger {

@@ -28,7 +28,7 @@ fn start_with_visit_table(name: &str) -> (RunningProxy, TestClient) {
 
 #[test]
 #[ignore = "needs a database server"]
-fn a_new_table_reaches_open_transactions_and_prepared_statements() {
+fn added_shard_serves_prepared_statements_and_survives_a_reload() {
     let (running, mut admin) = start_with_visit_table("new_table");
     let mut client = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
     // DistSQL requires an administrator.

@@ -204,7 +204,7 @@ fn only_changes_that_could_misplace_rows_need_checks() {
 }
 
 #[test]
-fn a_new_key_or_an_unfilled_cipher_column_needs_a_check() {
+fn encryption_change_is_rejected_if_stored_values_would_read_differently() {
     let encrypted = |key: &str| {
         format!(
             "rules: [!ENCRYPT {{tables: {{person: {{columns: {{mail: {{cipher: {{name: secret, encryptorName: aes}}}}}}}}}}, \

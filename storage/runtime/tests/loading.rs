@@ -40,7 +40,7 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
     }
 
     // The third member fetches the snapshot, and blocks while loading it.
-    let (slow, event_receiver, finish_load) = diwan_testkit::SlowMachine::new();
+    let (slow, event_receiver, finish_load) = diwan_testkit::BlockingLoadStateMachine::new();
     let mut with_slow = groups();
     with_slow[0].machine = Box::new(|| Box::new(slow));
     nodes.push(TestNode::start(&ids[2], with_slow, |_| {}));

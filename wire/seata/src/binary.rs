@@ -200,7 +200,7 @@ impl<'a> BodyReader<'a> {
         }
     }
 
-    fn read_identified(&mut self) -> ReadResult<IdentifyResponse> {
+    fn read_identify_response(&mut self) -> ReadResult<IdentifyResponse> {
         Ok(IdentifyResponse {
             accepted: self.read_u8()? == 1,
             version: self.read_optional_text()?,
@@ -344,7 +344,7 @@ impl<'a> BodyReader<'a> {
             }
 
             101 => Message::RegisterTm(self.read_identify()?),
-            102 => Message::RegisterTmResult(self.read_identified()?),
+            102 => Message::RegisterTmResult(self.read_identify_response()?),
             103 => Message::RegisterRm {
                 identify: self.read_identify()?,
                 resource_ids: match self.bytes_left() {
@@ -352,7 +352,7 @@ impl<'a> BodyReader<'a> {
                     _ => self.read_long_text()?,
                 },
             },
-            104 => Message::RegisterRmResult(self.read_identified()?),
+            104 => Message::RegisterRmResult(self.read_identify_response()?),
             111 => Message::UndoLogDelete {
                 branch_type: self.read_branch_type()?,
                 resource_id: self.read_short_text()?,

@@ -50,7 +50,7 @@ pub(super) async fn follow_shared_config(live: Weak<LiveConfig>, logs: SharedLog
 }
 
 /// Removes the proxies whose lease has expired, and the suspensions that they have left.
-pub(super) async fn watch_peers(live: Weak<LiveConfig>, logs: SharedLogs) {
+pub(super) async fn evict_expired_peers_periodically(live: Weak<LiveConfig>, logs: SharedLogs) {
     let mut last_heartbeats = HashMap::new();
     while let Some(live) = live.upgrade() {
         if let Err(error) = live.check_peers(&logs, &mut last_heartbeats).await {

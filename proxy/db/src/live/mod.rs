@@ -151,7 +151,10 @@ impl LiveConfig {
                 Arc::downgrade(&live),
                 logs.clone(),
             ));
-            tasks.spawn(follow::watch_peers(Arc::downgrade(&live), logs.clone()));
+            tasks.spawn(follow::evict_expired_peers_periodically(
+                Arc::downgrade(&live),
+                logs.clone(),
+            ));
         }
 
         // The other proxies respect a suspension only if its owner is in their list.

@@ -87,7 +87,7 @@ pub(crate) fn decode_where(path: &str, should_decode: impl Fn(u8) -> bool) -> St
     let mut bytes = Vec::with_capacity(path.len());
     let mut position = 0;
     while let Some(&byte) = path.as_bytes().get(position) {
-        let escaped = escape_at(path, position).filter(|&byte| should_decode(byte));
+        let escaped = decode_percent_escape_at(path, position).filter(|&byte| should_decode(byte));
         bytes.push(escaped.unwrap_or(byte));
         position += if escaped.is_some() { 3 } else { 1 };
     }
@@ -103,7 +103,7 @@ pub(crate) fn decode_where(path: &str, should_decode: impl Fn(u8) -> bool) -> St
     decoded
 }
 
-fn escape_at(path: &str, position: usize) -> Option<u8> {
+fn decode_percent_escape_at(path: &str, position: usize) -> Option<u8> {
     let escape = path
         .get(position..position + 3)
         .filter(|text| text.starts_with('%'))?;

@@ -50,7 +50,7 @@ impl Row {
                         values.push(None);
                         continue;
                     }
-                    let value = match column.binary_bytes() {
+                    let value = match column.fixed_binary_size() {
                         Some(bytes) => {
                             let value = rest.get(..bytes)?;
                             rest = &rest[bytes..];
@@ -137,7 +137,9 @@ pub(crate) fn encode_row(values: &[Option<&[u8]>], columns: &[Column], format: F
             for (index, value) in values.iter().enumerate() {
                 match value {
                     None => out[1 + (index + 2) / 8] |= 1 << ((index + 2) % 8),
-                    Some(value) if columns[index].binary_bytes().is_some() => out.extend(*value),
+                    Some(value) if columns[index].fixed_binary_size().is_some() => {
+                        out.extend(*value)
+                    }
                     Some(value) => write_length_encoded(&mut out, value),
                 }
             }

@@ -161,7 +161,7 @@ impl Column {
 
     /// Returns the fixed size of a value in the binary protocol, or `None` if it is
     /// length-prefixed.
-    pub(crate) fn binary_bytes(&self) -> Option<usize> {
+    pub(crate) fn fixed_binary_size(&self) -> Option<usize> {
         use kind::*;
         match self.kind {
             TINY => Some(1),
@@ -175,9 +175,11 @@ impl Column {
     /// Returns whether a value is within the range of an integer column. Always true for other
     /// columns.
     pub(crate) fn is_in_range(&self, value: &SortableValue) -> bool {
-        let (true, Some(bytes), Some(value)) =
-            (self.is_integer(), self.binary_bytes(), value.to_decimal())
-        else {
+        let (true, Some(bytes), Some(value)) = (
+            self.is_integer(),
+            self.fixed_binary_size(),
+            value.to_decimal(),
+        ) else {
             return true;
         };
 
@@ -203,14 +205,14 @@ impl Column {
         let bytes = match value {
             SortableValue::Null => return None,
             SortableValue::Integer(value) if self.is_double() => double(*value as f64),
-            SortableValue::Integer(value) => match (format, self.binary_bytes()) {
+            SortableValue::Integer(value) => match (format, self.fixed_binary_size()) {
                 (Format::Binary, Some(width)) => value.to_le_bytes()[..width].to_vec(),
                 _ => value.to_string().into_bytes(),
             },
             SortableValue::Decimal(value) if self.is_double() => double(value.to_f64()),
             SortableValue::Decimal(value) => {
                 let text = value.to_string();
-                match (format, self.binary_bytes()) {
+                match (format, self.fixed_binary_size()) {
                     (Format::Binary, Some(width)) => {
                         text.parse::<i128>().unwrap_or_default().to_le_bytes()[..width].to_vec()
                     }

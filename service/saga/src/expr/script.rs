@@ -39,7 +39,7 @@ pub struct Thrown {
 }
 
 enum BlockResult {
-    On(Value),
+    Completed(Value),
     Returned(Value),
     Thrown(Thrown),
 }
@@ -87,7 +87,7 @@ impl Program {
         };
 
         Ok(match run_block(&self.statements, scope)? {
-            BlockResult::On(value) | BlockResult::Returned(value) => Ok(value),
+            BlockResult::Completed(value) | BlockResult::Returned(value) => Ok(value),
             BlockResult::Thrown(thrown) => Err(thrown),
         })
     }
@@ -214,14 +214,14 @@ fn run_block<'a>(
                     otherwise
                 };
                 match run_block(branch, scope)? {
-                    BlockResult::On(value) => last = value,
+                    BlockResult::Completed(value) => last = value,
                     exit => return Ok(exit),
                 }
             }
         }
     }
 
-    Ok(BlockResult::On(last))
+    Ok(BlockResult::Completed(last))
 }
 
 /// Converts any value to a boolean by Groovy's truth rules.

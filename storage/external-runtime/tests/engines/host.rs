@@ -31,7 +31,7 @@ async fn start_host(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc
     };
 
     let slow = |name: &str| {
-        let (slow, events, finish_load) = diwan_testkit::SlowMachine::new();
+        let (slow, events, finish_load) = diwan_testkit::BlockingLoadStateMachine::new();
         let log = LogOptions {
             name: name.into(),
             plain: false,

@@ -202,7 +202,7 @@ fn a_report_from_before_a_node_joined_does_not_fence_it() {
 }
 
 #[test]
-fn a_newer_epoch_fences_a_node_even_through_another_old_member() {
+fn node_is_fenced_when_a_peer_of_its_own_epoch_reports_a_newer_one() {
     let recovered = Epoch::default().next(1, 1);
     assert_eq!(Epoch::from_suffix(&recovered.to_suffix()), recovered);
 

@@ -10,13 +10,13 @@ use crate::wait_timeout;
 
 /// State machine that counts commands. Loading a snapshot blocks until the test allows it, and
 /// fails after a timeout.
-pub struct SlowMachine {
+pub struct BlockingLoadStateMachine {
     count: u64,
     events: Sender<Event>,
     may_load: Receiver<()>,
 }
 
-impl SlowMachine {
+impl BlockingLoadStateMachine {
     /// Returns the state machine, a receiver of its events, and a sender that lets it load a
     /// snapshot.
     pub fn new() -> (Self, Receiver<Event>, Sender<()>) {
@@ -31,7 +31,7 @@ impl SlowMachine {
     }
 }
 
-impl StateMachine for SlowMachine {
+impl StateMachine for BlockingLoadStateMachine {
     fn apply(&mut self, _: Command<'_>) -> Bytes {
         self.count += 1;
         self.count.to_string().into()
