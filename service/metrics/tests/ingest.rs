@@ -13,9 +13,13 @@ use serde_json::{Value, json};
 use crate::harness::{TestNetwork, TestNode, now_ms, serve_on_loopback, start_single_node};
 
 async fn export_otlp_metric(node: &TestNode, metric: Value) -> (u16, String) {
+    export_otlp_metrics(node, &[metric]).await
+}
+
+async fn export_otlp_metrics(node: &TestNode, metrics: &[Value]) -> (u16, String) {
     let resource =
         json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop" } }] });
-    let request = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [{ "metrics": [metric] }] }] });
+    let request = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [{ "metrics": metrics }] }] });
     node.send(
         Request::post("/api/v1/otlp/v1/metrics"),
         request.to_string(),
@@ -26,6 +30,45 @@ async fn export_otlp_metric(node: &TestNode, metric: Value) -> (u16, String) {
 fn delta_counter(time_ms: i64, value: u64) -> Value {
     let point = json!({ "timeUnixNano": (time_ms * 1_000_000).to_string(), "asInt": value });
     json!({ "name": "orders", "description": "Orders placed", "sum": { "isMonotonic": true, "aggregationTemporality": 1, "dataPoints": [point] } })
+}
+
+#[tokio::test]
+async fn a_gauge_is_not_counted_twice_after_its_sender_creates_its_first_counter() {
+    let node = start_single_node(|_| {}).await;
+    let start_ms = now_ms() - 100_000;
+    let nanoseconds = |offset_s: i64| ((start_ms + offset_s * 1_000) * 1_000_000).to_string();
+    let gauge = |name: &str, offset_s| {
+        let point = json!({ "timeUnixNano": nanoseconds(offset_s), "asInt": 7 });
+        json!({ "name": name, "gauge": { "dataPoints": [point] } })
+    };
+    let counter = |offset_s| {
+        let point = json!({ "startTimeUnixNano": nanoseconds(1), "timeUnixNano": nanoseconds(offset_s), "asInt": 1 });
+        json!({ "name": "orders", "sum": { "aggregationTemporality": 2, "dataPoints": [point] } })
+    };
+
+    // Two senders have only gauges, so nothing tells them apart. The first one then creates a
+    // counter, whose start time becomes its instance.
+    for metrics in [
+        vec![gauge("queue", 0), gauge("shared", 0)],
+        vec![gauge("shared", 30)],
+        vec![
+            gauge("queue", 60),
+            gauge("shared", 60),
+            gauge("new", 60),
+            counter(60),
+        ],
+        vec![gauge("queue", 90), counter(90)],
+    ] {
+        let response = export_otlp_metrics(&node, &metrics).await;
+        assert_eq!(response, (200, "{}".to_owned()));
+    }
+
+    assert_eq!(node.query_values("sum(queue)").await, [7.0]);
+    assert_eq!(node.query_values("sum(queue offset 70s)").await, [7.0]);
+    // The series of the second sender continues, and no series exists only for its marker.
+    assert_eq!(node.query_values("sum(shared)").await, [14.0]);
+    let series = node.get_data("series", &[("match[]", "new")]).await;
+    assert_eq!(series.as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]

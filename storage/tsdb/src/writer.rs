@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, SyncSender};
 
 use diwan_storage_spool::RecordWriter;
-use diwan_wire_samples::{Batch, DropReason, Drops, Exemplar, Sample, Series, key};
+use diwan_wire_samples::{
+    Batch, DropReason, Drops, Exemplar, RenamedSeries, STALE_MARKER, Sample, Series, key,
+};
 use foldhash::fast::RandomState;
 use tokio::sync::oneshot;
 
@@ -222,6 +224,10 @@ impl SampleWriter {
                     .map_or(likely_id, |id| id + 1);
             }
 
+            for series in batch.renamed_series() {
+                self.end_renamed_series(&mut head, series, *now_ms, &mut group);
+            }
+
             for (reason, _) in DropReason::ALL {
                 self.shared.counters.dropped[reason as usize]
                     .fetch_add(drops.count(reason), Relaxed);
@@ -283,6 +289,33 @@ impl SampleWriter {
                 && sample.time_ms > self.replayed_until_ms
                 && !is_on_other_node
         })
+    }
+
+    /// Marks a series as stale, unless it does not exist, has ended or has another sender.
+    fn end_renamed_series(
+        &mut self,
+        head: &mut Head,
+        renamed: &RenamedSeries,
+        now_ms: i64,
+        group: &mut SyncGroup,
+    ) {
+        let marker = Sample {
+            time_ms: renamed.replaced_ms,
+            value: STALE_MARKER,
+        };
+        let series = Series {
+            key: &renamed.key,
+            samples: &[marker],
+            exemplars: &[],
+            delta: None,
+        };
+
+        let id = head.find_series(series.key, 0);
+        let last = self.last_sample(head, id, &series);
+        if last.is_some_and(|last| !last.is_stale() && last.time_ms <= renamed.last_used_ms) {
+            // The sender has not sent the marker, so its response does not report a rejection.
+            self.add_series_samples(head, id, series, now_ms, (group, &mut Drops::default()));
+        }
     }
 
     /// Adds the valid samples of a series. Returns its ID, if the head has the series afterwards.

@@ -78,6 +78,18 @@ pub struct Series<'a> {
     pub delta: Option<&'a Delta>,
 }
 
+/// A series whose sender has continued it under other labels. The store marks it as stale, so that
+/// queries do not find both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RenamedSeries {
+    pub key: String,
+    /// The latest time at which the sender can have used the former labels. A newer sample comes
+    /// from another sender, so the series then continues.
+    pub last_used_ms: i64,
+    /// The time of the sample that has the new labels.
+    pub replaced_ms: i64,
+}
+
 /// The positions at which a series starts in the lists of its batch.
 #[derive(Clone, Copy, Debug)]
 struct SeriesStart {
@@ -96,7 +108,8 @@ pub struct Batch {
     exemplars: Vec<Exemplar>,
     deltas: Vec<Delta>,
     metadata: Vec<Metadata>,
-    /// The memory of the exemplars and the metadata.
+    renamed_series: Vec<RenamedSeries>,
+    /// The memory of the exemplars, the metadata and the renamed series.
     other_bytes: usize,
     /// The reason why the labels of the current series are invalid.
     invalid_reason: Option<String>,
@@ -201,6 +214,15 @@ impl Batch {
             help,
             unit,
         });
+    }
+
+    pub(crate) fn push_renamed_series(&mut self, series: RenamedSeries) {
+        self.other_bytes += size_of::<RenamedSeries>() + series.key.len();
+        self.renamed_series.push(series);
+    }
+
+    pub fn renamed_series(&self) -> &[RenamedSeries] {
+        &self.renamed_series
     }
 
     /// Removes and returns the descriptions of metrics.

@@ -10,7 +10,9 @@ pub mod key;
 mod otlp;
 pub mod remote_write;
 
-pub use batch::{Batch, Delta, Error, Exemplar, Metadata, STALE_MARKER, Sample, Series};
+pub use batch::{
+    Batch, Delta, Error, Exemplar, Metadata, RenamedSeries, STALE_MARKER, Sample, Series,
+};
 pub use drops::{DropReason, Drops};
 pub use otlp::from_otlp;
 

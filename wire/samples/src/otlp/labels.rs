@@ -78,6 +78,30 @@ fn cumulative_start_ns(metric: &Metric) -> Option<u64> {
     starts.filter(|start_ns| *start_ns > 0).min()
 }
 
+/// Returns the start of a sender's oldest cumulative point, if only that tells it from the other
+/// processes of its service. Two Micrometer registries, for example, have the same attributes.
+fn identifying_start_ns(
+    resource_metrics: &ResourceMetrics,
+    attributes: &[KeyValue],
+) -> Option<u64> {
+    let has_attribute = |key: &&str| attribute_text(attributes, key).is_some();
+    if PROCESS_ATTRIBUTES.iter().any(has_attribute) {
+        return None;
+    }
+
+    let scopes = resource_metrics.scope_metrics.iter();
+    let metrics = scopes.flat_map(|scope| &scope.metrics);
+    metrics.filter_map(cumulative_start_ns).min()
+}
+
+/// How a sender was named while it had only gauges, which have no start time.
+pub(super) struct FormerName {
+    /// The label `instance`. It is empty if the sender had none.
+    pub(super) instance: String,
+    /// The start of the sender's first cumulative point.
+    pub(super) until_ms: i64,
+}
+
 /// The labels that a resource contributes to its series.
 #[derive(Default)]
 pub(super) struct ResourceLabels {
@@ -87,6 +111,8 @@ pub(super) struct ResourceLabels {
     defaults: Labels,
     /// The attributes that do not identify the sender.
     description: Labels,
+    /// Present if the sender is named after a start time.
+    pub(super) former_name: Option<FormerName>,
 }
 
 impl ResourceLabels {
@@ -114,35 +140,27 @@ impl ResourceLabels {
             identity: with_truncated_values(identity.collect()),
             defaults: select(&|key| promoted.contains(key)),
             description: select(&|key| !IDENTIFYING_ATTRIBUTES.contains(&key.as_str())),
+            former_name: None,
         };
+        if labels.identity.contains_key("instance") {
+            return labels;
+        }
 
-        if !labels.identity.contains_key("instance")
-            && let Some(instance) = labels.derive_instance(resource_metrics, attributes)
-        {
+        let start_ns = identifying_start_ns(resource_metrics, attributes);
+        if let Some(instance) = labels.derive_instance(attributes, start_ns) {
             labels.defaults.insert("instance".to_owned(), instance);
         }
+        labels.former_name = start_ns.map(|start_ns| FormerName {
+            instance: labels.derive_instance(attributes, None).unwrap_or_default(),
+            until_ms: (start_ns / 1_000_000) as i64,
+        });
         labels
     }
 
     /// Names a sender that has no `service.instance.id`, so that it does not share its series with
     /// the other instances of its service. The name depends only on the request, because the next
     /// request may arrive at another node.
-    fn derive_instance(
-        &self,
-        resource_metrics: &ResourceMetrics,
-        attributes: &[KeyValue],
-    ) -> Option<String> {
-        // Two Micrometer registries have the same attributes, but their oldest counters have
-        // started at different times.
-        let has_attribute = |key: &&str| attribute_text(attributes, key).is_some();
-        let scopes = resource_metrics.scope_metrics.iter();
-        let start_ns = if PROCESS_ATTRIBUTES.iter().any(has_attribute) {
-            None
-        } else {
-            let metrics = scopes.flat_map(|scope| &scope.metrics);
-            metrics.filter_map(cumulative_start_ns).min()
-        };
-
+    fn derive_instance(&self, attributes: &[KeyValue], start_ns: Option<u64>) -> Option<String> {
         // The attributes that describe the SDK are the same in all instances.
         let describing = self.description.iter();
         let distinguishing =

@@ -13,9 +13,16 @@ use diwan_wire_otlp::metrics::{
 };
 use diwan_wire_otlp::{KeyValue, to_hex};
 
-use crate::{Batch, Delta, DropReason, Error, METRIC_NAME, STALE_MARKER, Sample, key};
+use crate::{
+    Batch, Delta, DropReason, Error, METRIC_NAME, RenamedSeries, STALE_MARKER, Sample, key,
+};
 use labels::{Labels, ResourceLabels};
 use names::{metric_name, unit_suffixes};
+
+/// The time for which a query still finds the last sample of a series that has ended.
+const LOOKBACK_MS: i64 = 300_000;
+/// The time that a sender may take between listing its metrics and reading them.
+const COLLECTION_MS_MAX: i64 = 10_000;
 
 /// Formats the bound of a bucket or a quantile.
 fn bound_text(bound: f64) -> String {
@@ -104,6 +111,29 @@ impl ResourceConverter<'_> {
             value,
         });
         self.batch.check_size()
+    }
+
+    /// Ends the series that a gauge had before its sender was named after its first counter.
+    fn end_former_series(&mut self, point: &PointContext) {
+        let Some(former) = &self.resource.former_name else {
+            return;
+        };
+        if point.time_ms - former.until_ms > LOOKBACK_MS {
+            return;
+        }
+
+        let mut labels = point.labels.clone();
+        labels.insert("instance".to_owned(), former.instance.clone());
+        labels.insert(METRIC_NAME.to_owned(), self.name.clone());
+
+        let mut key = String::new();
+        if key::encode(&mut Vec::from_iter(labels), &mut key).is_ok() {
+            self.batch.push_renamed_series(RenamedSeries {
+                key,
+                last_used_ms: former.until_ms + COLLECTION_MS_MAX,
+                replaced_ms: point.time_ms,
+            });
+        }
     }
 
     fn add_exemplar(&mut self, exemplar: &metrics::Exemplar) -> Result<(), Error> {
@@ -212,6 +242,9 @@ impl ResourceConverter<'_> {
             data.time_unix_nano,
             data.flags,
         );
+        if data.start_time_unix_nano == 0 {
+            self.end_former_series(&point);
+        }
         self.add_sample(&point, "", None, data.value())?;
         data.exemplars
             .iter()
@@ -283,6 +316,7 @@ impl ResourceConverter<'_> {
             is_stale: false,
         };
         self.name = "target_info".to_owned();
+        self.end_former_series(&point);
         self.add_sample(&point, "", None, 1.0)
     }
 }
