@@ -1,11 +1,17 @@
 //! Parser for RocketMQ's non-standard JSON, in which keys may be bare words, numbers or objects.
 //! The result is standard JSON with string keys.
 
-use diwan_wire_lenient_json::quoted_length;
+use diwan_wire_lenient_json::{Dialect, Token, TokenKind, Tokenizer};
 use serde_json::{Map, Number, Value};
 
 /// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
+const DIALECT: Dialect = Dialect {
+    is_space: |character| character.is_ascii_whitespace(),
+    ends_word: |character| character.is_ascii_whitespace(),
+    has_comments: false,
+    has_single_quotes: false,
+};
 
 /// Error from parsing RocketMQ's JSON.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,23 +39,29 @@ pub fn parse(text: &[u8]) -> Result<Value, JsonError> {
         return Ok(value);
     }
 
-    let mut reader = LenientParser {
-        text,
-        position: 0,
+    let text = std::str::from_utf8(text).map_err(|error| JsonError {
+        at: error.valid_up_to(),
+        what: "invalid UTF-8",
+    })?;
+    let mut tokens = Tokenizer::new(text, DIALECT);
+    let mut parser = LenientParser {
+        current: tokens.next_significant_token(),
+        tokens,
         in_key: false,
     };
-    let value = reader.read_value(0)?;
-    reader.skip_whitespace();
-    if reader.position == text.len() {
+
+    let value = parser.read_value(0)?;
+    if parser.current.kind == TokenKind::End {
         Ok(value)
     } else {
-        Err(reader.syntax_error("trailing characters after the value"))
+        Err(parser.syntax_error("trailing characters after the value"))
     }
 }
 
 struct LenientParser<'a> {
-    text: &'a [u8],
-    position: usize,
+    /// The first token that has not been consumed.
+    current: Token<'a>,
+    tokens: Tokenizer<'a>,
     /// Whether an object that is used as a key is being read.
     in_key: bool,
 }
@@ -57,27 +69,22 @@ struct LenientParser<'a> {
 impl<'a> LenientParser<'a> {
     fn syntax_error(&self, what: &'static str) -> JsonError {
         JsonError {
-            at: self.position,
+            at: self.current.offset,
             what,
         }
     }
 
-    fn skip_whitespace(&mut self) {
-        while self.peek().is_some_and(|byte| byte.is_ascii_whitespace()) {
-            self.position += 1;
+    /// Consumes the current token, and returns its text.
+    fn consume_token(&mut self) -> &'a str {
+        std::mem::replace(&mut self.current, self.tokens.next_significant_token()).text
+    }
+
+    /// Consumes the current token if it is `punctuation`, and returns whether it was.
+    fn consume_punctuation(&mut self, punctuation: char) -> bool {
+        let is_match = self.current.kind == TokenKind::Punctuation(punctuation);
+        if is_match {
+            self.consume_token();
         }
-    }
-
-    fn peek(&self) -> Option<u8> {
-        self.text.get(self.position).copied()
-    }
-
-    /// Consumes the next non-whitespace character if it is `expected_byte`, and returns whether it
-    /// was.
-    fn consume_byte(&mut self, expected_byte: u8) -> bool {
-        self.skip_whitespace();
-        let is_match = self.peek() == Some(expected_byte);
-        self.position += usize::from(is_match);
         is_match
     }
 
@@ -86,14 +93,14 @@ impl<'a> LenientParser<'a> {
             return Err(self.syntax_error("nested too deeply"));
         }
 
-        if self.consume_byte(b'{') {
+        if self.consume_punctuation('{') {
             return self.read_object(depth);
         }
 
-        if self.consume_byte(b'[') {
+        if self.consume_punctuation('[') {
             let mut list = Vec::new();
-            while !self.consume_byte(b']') {
-                if !list.is_empty() && !self.consume_byte(b',') {
+            while !self.consume_punctuation(']') {
+                if !list.is_empty() && !self.consume_punctuation(',') {
                     return Err(self.syntax_error("neither , nor ]"));
                 }
                 list.push(self.read_value(depth + 1)?);
@@ -101,18 +108,18 @@ impl<'a> LenientParser<'a> {
             return Ok(Value::Array(list));
         }
 
-        match self.peek() {
-            Some(b'"') => Ok(Value::String(self.read_string()?)),
-            _ => self.read_word().map(|word| match word {
-                "null" => Value::Null,
-                "true" => Value::Bool(true),
-                "false" => Value::Bool(false),
-                word => match word.parse::<Number>() {
-                    Ok(number) => Value::Number(number),
-                    Err(_) => Value::String(word.to_owned()),
-                },
-            }),
+        if self.current.kind != TokenKind::Word {
+            return self.read_string().map(Value::String);
         }
+        Ok(match self.consume_token() {
+            "null" => Value::Null,
+            "true" => Value::Bool(true),
+            "false" => Value::Bool(false),
+            word => match word.parse::<Number>() {
+                Ok(number) => Value::Number(number),
+                Err(_) => Value::String(word.to_owned()),
+            },
+        })
     }
 
     /// Reads an object that is used as a key. Such keys must not nest: every level would escape
@@ -128,19 +135,18 @@ impl<'a> LenientParser<'a> {
 
     fn read_object(&mut self, depth: usize) -> Result<Value, JsonError> {
         let mut object = Map::new();
-        while !self.consume_byte(b'}') {
-            if !object.is_empty() && !self.consume_byte(b',') {
+        while !self.consume_punctuation('}') {
+            if !object.is_empty() && !self.consume_punctuation(',') {
                 return Err(self.syntax_error("neither , nor }"));
             }
 
-            self.skip_whitespace();
-            let key = match self.peek() {
-                Some(b'"') => self.read_string()?,
-                Some(b'{') => self.read_object_key(depth)?,
-                _ => self.read_word()?.to_owned(),
+            let key = match self.current.kind {
+                TokenKind::Punctuation('{') => self.read_object_key(depth)?,
+                TokenKind::Word => self.consume_token().to_owned(),
+                _ => self.read_string()?,
             };
 
-            if !self.consume_byte(b':') {
+            if !self.consume_punctuation(':') {
                 return Err(self.syntax_error("expected `:` after a key"));
             }
             object.insert(key, self.read_value(depth + 1)?);
@@ -148,26 +154,16 @@ impl<'a> LenientParser<'a> {
         Ok(Value::Object(object))
     }
 
-    fn read_word(&mut self) -> Result<&'a str, JsonError> {
-        let rest = &self.text[self.position..];
-        let is_delimiter = |byte: &u8| b",:{}[]\"".contains(byte) || byte.is_ascii_whitespace();
-        let bytes = rest.iter().position(is_delimiter).unwrap_or(rest.len());
-        let word = std::str::from_utf8(&rest[..bytes]);
-        let word = word.map_err(|_| self.syntax_error("invalid UTF-8"))?;
-        if word.is_empty() {
-            return Err(self.syntax_error("expected a value"));
-        }
-        self.position += bytes;
-        Ok(word)
-    }
-
     fn read_string(&mut self) -> Result<String, JsonError> {
-        let rest = &self.text[self.position..];
-        let length = quoted_length(rest).ok_or_else(|| self.syntax_error("unterminated string"))?;
+        match self.current.kind {
+            TokenKind::Quoted => {}
+            TokenKind::UnterminatedString => return Err(self.syntax_error("unterminated string")),
+            _ => return Err(self.syntax_error("expected a value")),
+        }
 
-        let string = serde_json::from_slice(&rest[..length]);
+        let string = serde_json::from_str(self.current.text);
         let string = string.map_err(|_| self.syntax_error("invalid string"))?;
-        self.position += length;
+        self.consume_token();
         Ok(string)
     }
 }

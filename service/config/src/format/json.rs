@@ -4,7 +4,7 @@
 //! kinds of literals. Jackson ignores the text after the first value. No Rust library implements
 //! this dialect, so the check is limited to the errors on which these parsers agree.
 
-use diwan_wire_lenient_json::{Comment, leading_comment, quoted_length};
+use diwan_wire_lenient_json::{Dialect, TokenKind, Tokenizer};
 
 /// The byte offset and the description of an error.
 type SyntaxError = (usize, &'static str);
@@ -20,13 +20,14 @@ const LITERALS: [&str; 7] = [
     "Infinity",
 ];
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Token<'a> {
-    Punctuation(char),
-    Quoted,
-    Word(&'a str),
-    End,
-}
+const DIALECT: Dialect = Dialect {
+    is_space: |character| {
+        character.is_whitespace() || character.is_control() || character == '\u{feff}'
+    },
+    ends_word: |character| character <= ' ',
+    has_comments: true,
+    has_single_quotes: true,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expected {
@@ -36,86 +37,36 @@ enum Expected {
     Element,
 }
 
-struct Tokenizer<'a> {
-    content: &'a str,
-    rest: &'a str,
+/// Consumes an unquoted key and its colon as fastjson2 reads them. Returns false if the next token
+/// is not such a key.
+fn skip_unquoted_key(tokens: &mut Tokenizer<'_>) -> bool {
+    let mut key = tokens.rest().trim_ascii_start().chars();
+    if key.as_str().starts_with("//") || key.as_str().starts_with("/*") {
+        return false;
+    }
+
+    if matches!(key.next(), None | Some('"' | '\'' | ',' | '{' | '}' | '[')) {
+        return false;
+    }
+
+    let rest = key.as_str().trim_start_matches(|character: char| {
+        !character.is_ascii_whitespace() && !":{}[],".contains(character)
+    });
+    tokens.skip_to(rest.trim_start().strip_prefix(':').unwrap_or(rest));
+    true
 }
 
-impl<'a> Tokenizer<'a> {
-    /// Returns the next token with its byte offset.
-    fn next_token(&mut self) -> Result<(usize, Token<'a>), SyntaxError> {
-        let is_space = |character: char| {
-            character.is_whitespace() || character.is_control() || character == '\u{feff}'
-        };
-        loop {
-            self.rest = self.rest.trim_start_matches(is_space);
-
-            let offset = self.content.len() - self.rest.len();
-            if let Some(comment) = leading_comment(self.rest) {
-                self.rest = match comment {
-                    Comment::Complete(length) => &self.rest[length..],
-                    Comment::Unterminated => "",
-                };
-                continue;
-            }
-
-            let (token, length) = match self.rest.chars().next() {
-                None => (Token::End, 0),
-                Some(character @ ('{' | '}' | '[' | ']' | ',' | ':')) => {
-                    (Token::Punctuation(character), 1)
-                }
-                Some('"' | '\'') => {
-                    let length = quoted_length(self.rest.as_bytes());
-                    (Token::Quoted, length.ok_or((offset, "unclosed string"))?)
-                }
-                Some(first) => {
-                    let ends_word =
-                        |character: char| character <= ' ' || "{}[],:\"'/".contains(character);
-                    let word_end = self.rest[first.len_utf8()..].find(ends_word);
-                    let length =
-                        word_end.map_or(self.rest.len(), |character| character + first.len_utf8());
-                    (Token::Word(&self.rest[..length]), length)
-                }
-            };
-
-            self.rest = &self.rest[length..];
-            return Ok((offset, token));
-        }
+/// Consumes the rest of a value that starts with `word`. Returns false if it is not a value.
+fn finish_word(tokens: &mut Tokenizer<'_>, word: &str) -> bool {
+    if word == "new" {
+        // `new Date(0)`
+        let rest = tokens.rest().split_once(')');
+        return rest.map(|(_, rest)| tokens.skip_to(rest)).is_some();
     }
 
-    /// Consumes an unquoted key and its colon as fastjson2 reads them. Returns false if the next
-    /// token is not such a key.
-    fn skip_unquoted_key(&mut self) -> bool {
-        let mut key = self
-            .rest
-            .trim_start_matches(|character: char| character.is_ascii_whitespace())
-            .chars();
-        if key.as_str().starts_with("//") || key.as_str().starts_with("/*") {
-            return false;
-        }
-
-        if matches!(key.next(), None | Some('"' | '\'' | ',' | '{' | '}' | '[')) {
-            return false;
-        }
-
-        let rest = key.as_str().trim_start_matches(|character: char| {
-            !character.is_ascii_whitespace() && !":{}[],".contains(character)
-        });
-        self.rest = rest.trim_start().strip_prefix(':').unwrap_or(rest);
-        true
-    }
-
-    /// Consumes the rest of a value that starts with `word`. Returns false if it is not a value.
-    fn finish_word(&mut self, word: &str) -> bool {
-        if word == "new" {
-            // `new Date(0)`
-            let rest = self.rest.split_once(')');
-            return rest.map(|(_, rest)| self.rest = rest).is_some();
-        }
-        let is_number = word
-            .starts_with(|character: char| character.is_ascii_digit() || "+-.".contains(character));
-        is_number || LITERALS.iter().any(|literal| word.starts_with(literal))
-    }
+    let is_number =
+        word.starts_with(|character: char| character.is_ascii_digit() || "+-.".contains(character));
+    is_number || LITERALS.iter().any(|literal| word.starts_with(literal))
 }
 
 pub(super) fn check_json(content: &str) -> Result<(), SyntaxError> {
@@ -126,20 +77,20 @@ pub(super) fn check_json(content: &str) -> Result<(), SyntaxError> {
 /// Checks the syntax. With `is_fastjson2`, an unquoted key may contain quotes and need not be
 /// followed by a colon.
 fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxError> {
-    use Token::{End, Punctuation, Quoted, Word};
+    use TokenKind::{End, Punctuation, Quoted, UnterminatedString, Word};
 
-    let rest = content;
-    let mut tokens = Tokenizer { content, rest };
+    let mut tokens = Tokenizer::new(content, DIALECT);
     // The state to which each open bracket returns when it closes.
     let mut open_brackets: Vec<Expected> = Vec::new();
     let mut expected = Expected::Value;
 
     loop {
-        if is_fastjson2 && expected == Expected::Key && tokens.skip_unquoted_key() {
+        if is_fastjson2 && expected == Expected::Key && skip_unquoted_key(&mut tokens) {
             expected = Expected::Value;
         }
 
-        let (offset, token) = tokens.next_token()?;
+        let token = tokens.next_significant_token();
+        let offset = token.offset;
         // The state that follows if this token is a complete value or key.
         let after_value = match expected {
             Expected::Value => Expected::Key,
@@ -147,7 +98,8 @@ fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxErr
             unchanged => unchanged,
         };
 
-        expected = match (expected, token) {
+        expected = match (expected, token.kind) {
+            (_, UnterminatedString) => return Err((offset, "unclosed string")),
             (_, End) if open_brackets.is_empty() => return Ok(()),
             (_, End) => return Err((offset, "unclosed bracket")),
             (Expected::Colon, Punctuation(':')) => Expected::Value,
@@ -166,11 +118,11 @@ fn check_json_dialect(content: &str, is_fastjson2: bool) -> Result<(), SyntaxErr
                     Expected::Element
                 }
             }
-            (Expected::Key, Quoted | Word(_)) => Expected::Colon,
+            (Expected::Key, Quoted | Word) => Expected::Colon,
             (Expected::Key, _) => return Err((offset, "expected a key or `}`")),
             // These words are followed by an array or a string, which is the actual value.
-            (_, Word("Set" | "TreeSet" | "x")) => continue,
-            (_, Word(word)) if tokens.finish_word(word) => after_value,
+            (_, Word) if matches!(token.text, "Set" | "TreeSet" | "x") => continue,
+            (_, Word) if finish_word(&mut tokens, token.text) => after_value,
             (_, Quoted) => after_value,
             _ => return Err((offset, "expected a value")),
         };

@@ -4,9 +4,14 @@
 //! It accepts comments, single-quoted strings, unquoted keys, extra commas and multi-line strings
 //! (`alibaba/fastjson:src/main/java/com/alibaba/fastjson/parser`, `JSONLexerBase.java`, and the default features in `JSON.java`).
 
-use std::fmt::Write as _;
+use diwan_wire_lenient_json::{Dialect, Token, TokenKind, Tokenizer};
 
-use diwan_wire_lenient_json::{Comment, leading_comment};
+const DIALECT: Dialect = Dialect {
+    is_space: |character| character.is_ascii_whitespace(),
+    ends_word: char::is_whitespace,
+    has_comments: true,
+    has_single_quotes: true,
+};
 
 /// Lenient input converted to strict JSON.
 pub(super) struct StrictJson {
@@ -22,22 +27,52 @@ pub(super) type SyntaxError = (usize, &'static str);
 impl StrictJson {
     /// Converts `text`. Valid JSON is left unchanged.
     pub fn from_lenient(text: &str) -> Result<Self, SyntaxError> {
-        let start = if text.starts_with('\u{feff}') { 3 } else { 0 };
-        let mut reader = LenientReader {
-            text,
-            offset: start,
+        let mut tokens = Tokenizer::new(text, DIALECT);
+        tokens.skip_to(text.strip_prefix('\u{feff}').unwrap_or(text));
+        let mut converter = Converter {
             out: Self {
                 json: String::with_capacity(text.len()),
-                offsets: vec![(0, start)],
+                offsets: vec![(0, text.len() - tokens.rest().len())],
             },
             last: None,
             objects: Vec::new(),
         };
 
-        while reader.offset < text.len() {
-            reader.convert_token()?;
+        while !tokens.rest().is_empty() {
+            converter.convert_token(tokens.next_token())?;
         }
-        Ok(reader.out)
+        Ok(converter.out)
+    }
+
+    /// Appends text that replaces the source up to `source_end`, and may have another length.
+    fn push_replacement(&mut self, replacement: &str, source_end: usize) {
+        self.json.push_str(replacement);
+        self.offsets.push((self.json.len(), source_end));
+    }
+
+    /// Appends a string token in double quotes, with only the escapes that JSON has.
+    fn push_string(&mut self, token: Token<'_>) {
+        let content_end = token.offset + token.text.len() - 1;
+        let mut rest = &token.text[1..token.text.len() - 1];
+
+        self.json.push('"');
+        while let Some(first) = rest.chars().next() {
+            let offset = content_end - rest.len();
+            let length = if let Some((character, length)) = character_to_escape(rest) {
+                self.push_replacement(&format!("\\u{character:04x}"), offset + length);
+                length
+            } else {
+                if first == '"' {
+                    self.push_replacement("\\", offset);
+                }
+                let is_escape = first == '\\' && rest.as_bytes().get(1).is_some_and(u8::is_ascii);
+                let length = if is_escape { 2 } else { first.len_utf8() };
+                self.json.push_str(&rest[..length]);
+                length
+            };
+            rest = &rest[length..];
+        }
+        self.json.push('"');
     }
 
     /// Maps a byte offset in the JSON to the offset in the source.
@@ -56,161 +91,86 @@ pub(super) fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
     (line, column)
 }
 
-struct LenientReader<'a> {
-    text: &'a str,
-    offset: usize,
+/// Returns the character at the start of `text` and its length in the source, if JSON needs a
+/// Unicode escape for it: a control character, `\'`, `\v`, `\x41` or `\0`.
+fn character_to_escape(text: &str) -> Option<(u8, usize)> {
+    match text.as_bytes() {
+        [control @ 0..=0x1f, ..] => Some((*control, 1)),
+        [b'\\', b'\'', ..] => Some((b'\'', 2)),
+        [b'\\', b'v', ..] => Some((0x0b, 2)),
+        [b'\\', digit @ b'0'..=b'7', ..] => Some((digit - b'0', 2)),
+        [b'\\', b'x', ..] => Some((u8::from_str_radix(text.get(2..4)?, 16).ok()?, 4)),
+        _ => None,
+    }
+}
+
+struct Converter {
     out: StrictJson,
-    /// First byte and output offset of the last token, ignoring whitespace and comments.
-    last: Option<(u8, usize)>,
+    /// Kind and output offset of the last token, ignoring whitespace and comments.
+    last: Option<(TokenKind, usize)>,
     /// Stack of open containers: true for an object, false for a list.
     objects: Vec<bool>,
 }
 
-impl LenientReader<'_> {
-    fn rest(&self) -> &str {
-        &self.text[self.offset..]
-    }
-
-    /// Copies `bytes` bytes of the source unchanged.
-    fn copy_bytes(&mut self, bytes: usize) {
-        let part = &self.text[self.offset..self.offset + bytes];
-        self.out.json.push_str(part);
-        self.offset += bytes;
-    }
-
-    /// Records the current pair of output and source offsets.
-    fn record_offsets(&mut self) {
-        self.out.offsets.push((self.out.json.len(), self.offset));
-    }
-
-    fn convert_token(&mut self) -> Result<(), SyntaxError> {
-        let first = self.text.as_bytes()[self.offset];
-        match first {
-            b'/' => return self.skip_comment(),
-            b'"' | b'\'' => {
-                self.last = Some((b'"', self.out.json.len()));
-                return self.convert_string(first);
+impl Converter {
+    fn convert_token(&mut self, token: Token<'_>) -> Result<(), SyntaxError> {
+        let Token { kind, text, offset } = token;
+        match kind {
+            TokenKind::UnterminatedComment => return Err((offset, "unterminated comment")),
+            TokenKind::UnterminatedString => return Err((offset, "unterminated string")),
+            TokenKind::Word if text.starts_with('/') => {
+                return Err((offset, "unexpected `/` that does not start a comment"));
             }
-            b'{' | b'[' => self.objects.push(first == b'{'),
-            b'}' | b']' => {
+            TokenKind::Space | TokenKind::End => self.out.json.push_str(text),
+            // A space keeps the surrounding tokens apart.
+            TokenKind::Comment => self.out.push_replacement(" ", offset + text.len()),
+            TokenKind::Punctuation(character) => self.convert_punctuation(character),
+            TokenKind::Word => self.convert_word(token),
+            TokenKind::Quoted => {
+                self.last = Some((kind, self.out.json.len()));
+                self.out.push_string(token);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the last token is one of these punctuation characters.
+    fn is_after(&self, characters: &[char]) -> bool {
+        matches!(self.last, Some((TokenKind::Punctuation(last), _)) if characters.contains(&last))
+    }
+
+    /// Copies a bracket, a comma or a colon. Extra commas become spaces.
+    fn convert_punctuation(&mut self, character: char) {
+        match character {
+            '{' | '[' => self.objects.push(character == '{'),
+            '}' | ']' => {
                 self.objects.pop();
-                if let Some((b',', offset)) = self.last {
+                if let Some((TokenKind::Punctuation(','), offset)) = self.last {
                     self.out.json.replace_range(offset..=offset, " ");
                 }
             }
-            b',' if matches!(self.last, Some((b',' | b'{' | b'[', _))) => {
-                self.out.json.push(' ');
-                self.offset += 1;
-                return Ok(());
-            }
-            b',' | b':' => {}
-            _ if first.is_ascii_whitespace() => {
-                self.copy_bytes(1);
-                return Ok(());
-            }
-            _ => {
-                self.convert_word();
-                return Ok(());
-            }
+            ',' if self.is_after(&[',', '{', '[']) => return self.out.json.push(' '),
+            _ => {}
         }
 
-        self.last = Some((first, self.out.json.len()));
-        self.copy_bytes(1);
-        Ok(())
+        self.last = Some((TokenKind::Punctuation(character), self.out.json.len()));
+        self.out.json.push(character);
     }
 
-    fn skip_comment(&mut self) -> Result<(), SyntaxError> {
-        let length = match leading_comment(self.rest()) {
-            Some(Comment::Complete(length)) => length,
-            Some(Comment::Unterminated) => return Err((self.offset, "unterminated comment")),
-            None => return Err((self.offset, "unexpected `/` that does not start a comment")),
-        };
-
-        self.offset += length;
-        // Emit a space to keep the surrounding tokens apart.
-        self.out.json.push(' ');
-        self.record_offsets();
-        Ok(())
-    }
-
-    /// Reads a number, a keyword such as `true` or `null`, or an unquoted key.
-    fn convert_word(&mut self) {
-        let ends = |c: char| c.is_whitespace() || ",:{}[]\"'/".contains(c);
-        let first = self.rest().chars().next().map_or(1, char::len_utf8);
-        let length = self.rest().find(ends).unwrap_or(self.rest().len());
-        let length = length.max(first);
-
+    /// Copies a number or a keyword such as `true`, or puts an unquoted key in quotes.
+    fn convert_word(&mut self, Token { kind, text, offset }: Token<'_>) {
         let is_key = self.objects.last() == Some(&true)
-            && matches!(self.last, Some((b'{' | b',', _)))
-            && !self.rest().starts_with('\\');
-        self.last = Some((b'a', self.out.json.len()));
+            && self.is_after(&['{', ','])
+            && !text.starts_with('\\');
+        self.last = Some((kind, self.out.json.len()));
 
-        if !is_key {
-            self.copy_bytes(length);
-            return;
+        if is_key {
+            self.out.push_replacement("\"", offset);
+            self.out.json.push_str(text);
+            self.out.push_replacement("\"", offset + text.len());
+        } else {
+            self.out.json.push_str(text);
         }
-
-        self.out.json.push('"');
-        self.record_offsets();
-        self.copy_bytes(length);
-        self.out.json.push('"');
-        self.record_offsets();
-    }
-
-    fn convert_string(&mut self, quote: u8) -> Result<(), SyntaxError> {
-        let start = self.offset;
-        self.out.json.push('"');
-        self.offset += 1;
-
-        while let Some(first) = self.text.as_bytes().get(self.offset).copied() {
-            match first {
-                _ if first == quote => {
-                    self.out.json.push('"');
-                    self.offset += 1;
-                    return Ok(());
-                }
-                b'\\' => self.convert_escape(),
-                b'"' => {
-                    self.out.json.push('\\');
-                    self.record_offsets();
-                    self.copy_bytes(1);
-                }
-                0..=0x1f => {
-                    let _ = write!(self.out.json, "\\u{first:04x}");
-                    self.offset += 1;
-                    self.record_offsets();
-                }
-                _ => {
-                    let rest = self.rest().as_bytes();
-                    let plain =
-                        |byte: &u8| *byte != quote && !matches!(*byte, 0..=0x1f | b'\\' | b'"');
-                    let length = rest.iter().take_while(|byte| plain(byte)).count();
-                    self.copy_bytes(length);
-                }
-            }
-        }
-
-        Err((start, "unterminated string"))
-    }
-
-    /// Reads an escape sequence and converts those that JSON lacks: `\'`, `\v`, `\x41` and `\0`.
-    fn convert_escape(&mut self) {
-        let rest = self.rest();
-        let hex = rest
-            .get(2..4)
-            .and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        let (character, length) = match (rest.as_bytes().get(1), hex) {
-            (Some(b'\''), _) => (b'\'', 2),
-            (Some(b'v'), _) => (0x0b, 2),
-            (Some(digit @ b'0'..=b'7'), _) => (digit - b'0', 2),
-            (Some(b'x'), Some(hex)) => (hex, 4),
-            (Some(next), _) if next.is_ascii() => return self.copy_bytes(2),
-            _ => return self.copy_bytes(1),
-        };
-
-        let _ = write!(self.out.json, "\\u{character:04x}");
-        self.offset += length;
-        self.record_offsets();
     }
 }
 
@@ -248,6 +208,11 @@ mod tests {
     }
 
     #[test]
+    fn a_no_break_space_does_not_become_part_of_a_key() {
+        assert!(parse_lenient("{\u{a0}Name: 1}").is_err());
+    }
+
+    #[test]
     fn strict_json_is_left_unchanged() {
         for text in [
             r#"{"a": [1, -2.5e3, true, null, "x\"\\y\u00e9\/"], "b//c": {"/*": "*/"}}"#,
@@ -274,7 +239,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn nothing_panics_and_places_stay_within(text in "[{}\\[\\]:,/*'\"\\\\ a1\n\u{e9}\u{2000}x]{0,60}") {
+        fn source_offsets_of_arbitrary_text_stay_within_it(text in "[{}\\[\\]:,/*'\"\\\\ a1\n\u{e9}\u{2000}x]{0,60}") {
             if let Ok(strict) = StrictJson::from_lenient(&text) {
                 for at in 0..strict.json.len() {
                     assert!(strict.source_offset(at) <= text.len() + 8);
