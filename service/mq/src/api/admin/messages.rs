@@ -68,10 +68,18 @@ pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Repl
     });
     let sent = sent.await?;
 
+    // The message has no ID from a client, so the other log lines identify it by its position.
+    let position = sent.stored.map(|stored| stored.place);
+    let id = position.map(|position| format_offset_id(&messages, position));
+    tracing::debug!(
+        message_id = id,
+        topic,
+        position = position.map(|position| position.0),
+        "stored a message from the admin API"
+    );
+
     Ok(Json(SentMessage {
-        id: sent
-            .stored
-            .map(|stored| format_offset_id(&messages, stored.place)),
+        id,
         queue: sent.queue,
         offset: sent.offset(),
     }))
