@@ -648,7 +648,7 @@ export interface Identity {
 export interface IgnoredKey {
   line: number;
   key: string;
-  /** What happens instead, or what replaces the key. */
+  /** The behaviour that applies instead, or the setting that replaces the key. */
   advice: string;
 }
 

@@ -153,7 +153,7 @@ async fn possibly_executed_call_is_retried_only_with_a_retry_policy() {
         let mut statuses = Vec::new();
         for _ in 0..2 {
             let Some((Kind::Response { status }, _, response)) = caller.receive().await else {
-                panic!("no answer");
+                panic!("no response");
             };
             assert!(status != 20 || response == body);
             statuses.push(status);

@@ -142,7 +142,7 @@ impl DubboPeer {
     /// Returns the ID, status and message of a failed call.
     pub async fn receive_failure(&mut self) -> (u64, u8, String) {
         let Some((Kind::Response { status }, id, body)) = self.receive().await else {
-            panic!("no answer");
+            panic!("no response");
         };
         let text = diwan_wire_hessian::Decoder::new(&body)
             .get::<String>()

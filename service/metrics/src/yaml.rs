@@ -146,11 +146,9 @@ impl<'a> ObjectFields<'a> {
 }
 
 pub(crate) fn scalar_text(entry: &Entry) -> ParseResult<&str> {
-    match &entry.node.value {
-        Value::Text(text) | Value::Number(text) => Ok(text),
-        Value::Bool(true) => Ok("true"),
-        Value::Bool(false) => Ok("false"),
-        Value::Null => Ok(""),
+    match (&entry.node.value, item_text(&entry.node)) {
+        (Value::Null, _) => Ok(""),
+        (_, Ok(text)) => Ok(text),
         _ => Err(error_at_line(
             entry.line,
             format_args!(

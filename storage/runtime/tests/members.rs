@@ -167,7 +167,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
         .await
         .unwrap()
     else {
-        panic!("a damaged entry is taken")
+        panic!("a corrupt entry was accepted")
     };
     assert_eq!(error.error_code, 1015);
     let message = error.error_message.unwrap();
@@ -185,7 +185,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
         .await
         .unwrap()
     else {
-        panic!("no answer")
+        panic!("no response")
     };
     assert!(response.success);
     assert_eq!(default_group_status(&node).await.last.index, 1);
@@ -200,7 +200,7 @@ async fn corrupt_entry_is_rejected_and_its_intact_retry_is_accepted() {
     let item = exchange_batch(&own_id, &content).await;
     assert_eq!((item.token, item.group), (Token(5), group));
     let Message::AppendEntriesResponse(response) = item.message else {
-        panic!("another answer")
+        panic!("unexpected response")
     };
     assert_eq!(response.error_response.unwrap().error_code, 1015);
     assert_eq!(node_metrics(&node).await.damaged_entries, 2);

@@ -347,7 +347,7 @@ async fn early_submission_returns_before_the_entry_is_durable() {
     let Ok(diwan_storage_service_host::EarlyResult::Accepted(outcome)) =
         host.submit_early(vec![command()], Duration::ZERO).await
     else {
-        panic!("it waited");
+        panic!("expected an immediate result");
     };
 
     drop(receiver.recv().await);

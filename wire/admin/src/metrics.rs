@@ -191,7 +191,7 @@ pub struct PrometheusFileSummary {
 pub struct IgnoredKey {
     pub line: u32,
     pub key: String,
-    /// What happens instead, or what replaces the key.
+    /// The behaviour that applies instead, or the setting that replaces the key.
     pub advice: String,
 }
 

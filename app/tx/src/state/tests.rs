@@ -91,7 +91,7 @@ impl Harness {
                 Output::Close(connection) => self.closed.push(connection),
                 Output::Respond(ticket, result) => {
                     let before = self.results.insert(ticket, result);
-                    assert_eq!(before, None, "request {ticket} was answered twice");
+                    assert_eq!(before, None, "request {ticket} got two responses");
                 }
                 Output::Order { order, commit, end } => self.orders.push((order, commit, end)),
                 Output::Event(event) => self.events.push(event),

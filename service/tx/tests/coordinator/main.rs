@@ -169,7 +169,11 @@ fn reconnected_resource_is_retried_immediately() {
     harness.apply(Kind::TryNow(id));
     assert_eq!(harness.take_calls().len(), 1);
     harness.apply(Kind::TryNow(id));
-    assert_eq!(harness.take_calls().len(), 0, "it is being told already");
+    assert_eq!(
+        harness.take_calls().len(),
+        0,
+        "a call is already in progress"
+    );
 }
 
 #[test]

@@ -174,7 +174,7 @@ async fn check_change_notifications(url: &str) {
     );
 
     let changed = tokio::time::timeout(wait_timeout(), changes.changed()).await;
-    changed.expect("told of it").unwrap();
+    changed.expect("a notification of the change").unwrap();
 }
 
 async fn assert_acknowledged_blocks_survive(

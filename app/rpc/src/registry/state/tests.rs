@@ -500,7 +500,7 @@ fn reregistered_instances_release_a_held_back_list() {
     let held = held
         .iter()
         .filter(|event| matches!(event, RegistryEvent::ListHeldBack { .. }));
-    assert_eq!(held.count(), 1, "told once");
+    assert_eq!(held.count(), 1, "reported once");
 }
 
 #[test]

@@ -432,7 +432,7 @@ impl<'s> QueryAnalysis<'_, 's> {
     ) -> Option<Subquery> {
         let lexed = self.request.lexed;
         let span = query.span;
-        // In the result, a literal would change the type of a column or denote a position.
+        // A literal would change the type of a result column, or be a position as in `ORDER BY 1`.
         let is_in_result = self.is_in_result_clause(span);
 
         let mut usage = self.subquery_usage(query, BlockRole::Expression);
@@ -446,7 +446,7 @@ impl<'s> QueryAnalysis<'_, 's> {
             return None;
         }
 
-        let select = only_select(query).filter(|select| {
+        let simple_select = only_select(query).filter(|select| {
             select.having.is_none()
                 && select.group.is_empty()
                 && query.order.is_empty()
@@ -454,14 +454,15 @@ impl<'s> QueryAnalysis<'_, 's> {
         });
 
         let mut edits = Vec::new();
-        // A literal would lose digits. The only supported case is an average.
+        // A server keeps more digits of a quotient than it returns, so a literal would be less exact.
+        // The only supported case is an average, which is passed on as its sum and count.
         if usage != SubqueryUsage::Exists && self.has_hidden_digits(query) {
             if usage != SubqueryUsage::Scalar {
                 return None;
             }
-            edits.push(self.average_as_sum_and_count(select?)?);
+            edits.push(self.average_as_sum_and_count(simple_select?)?);
             usage = SubqueryUsage::Average;
-        } else if let Some(select) = select.filter(|select| {
+        } else if let Some(select) = simple_select.filter(|select| {
             usage == SubqueryUsage::In
                 && select.distinct.is_none()
                 && !select.aggregates_to_one_row(lexed)
@@ -481,9 +482,13 @@ impl<'s> QueryAnalysis<'_, 's> {
         };
         let standalone = self.standalone_statement(query, edits, Some(limit))?;
 
-        // A write has no other plan, so its subquery may also run as a federation.
+        // A write has no other plan, so only its subquery may itself run as a federation.
+        if destination == ValueDestination::Query && !self.runs_on_shards(&standalone) {
+            return None;
+        }
+
+        // A string literal does not keep the collation of its column, which a comparison needs.
         let accepts_strings = match destination {
-            ValueDestination::Query if !self.runs_on_shards(&standalone) => return None,
             ValueDestination::Query => false,
             ValueDestination::Write => matches_operand == Some(true),
             ValueDestination::Column => true,

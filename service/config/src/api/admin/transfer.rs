@@ -92,8 +92,10 @@ pub(super) async fn import_items(
     let invalid = |error| ApiError::invalid_field("file", error);
     let size = export_format::unpacked_size(&call.body, UPLOAD_BYTES_MAX).map_err(invalid)?;
 
-    // The entries are in memory once, whereas a reservation is four times the size that is passed.
-    let reservation = CLIENT_MEMORY.try_reserve(size.saturating_sub(2 * call.body.len()) / 4);
+    // The upload has reserved four times its size and needs half of that, so the other half covers
+    // some entries. `try_reserve` also multiplies by four, but the entries are in memory only once.
+    let uncovered_bytes = size.saturating_sub(2 * call.body.len());
+    let reservation = CLIENT_MEMORY.try_reserve(uncovered_bytes / 4);
     let _reservation = reservation.map_err(ApiError::unavailable)?;
 
     let file = call.body.clone();
