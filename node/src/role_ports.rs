@@ -185,7 +185,7 @@ impl Listeners for RolePorts {
             let is_set = ports
                 .get(&addr)
                 .is_some_and(|port| port.rewrite.set(rewrite).is_ok());
-            debug_assert!(is_set, "{addr} is bound and has no other rewrite");
+            assert!(is_set, "{addr} is bound and has no other rewrite");
         })
     }
 

@@ -70,7 +70,7 @@ impl Authenticator {
     /// Connects the store. Until then, every login fails with [`AuthError::Unavailable`].
     pub fn attach(&self, store: impl UserStore + 'static) {
         let is_first = self.inner.store.set(Box::new(store)).is_ok();
-        debug_assert!(is_first, "a node has one user store");
+        assert!(is_first, "a node has one user store");
     }
 
     /// Waits until the store is attached, and returns it.

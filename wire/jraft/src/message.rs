@@ -71,7 +71,7 @@ macro_rules! messages {
                 let written = match self {
                     $(Self::$name(message) => message.encode(out),)*
                 };
-                debug_assert!(written.is_ok(), "the output buffer must be growable");
+                assert!(written.is_ok(), "the output buffer must be growable");
             }
         }
     };

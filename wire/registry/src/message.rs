@@ -134,5 +134,5 @@ fn decode_protobuf<T: prost::Message + Default>(
 
 fn encode_protobuf(message: &impl prost::Message, out: &mut Vec<u8>) {
     let result = message.encode(out);
-    debug_assert!(result.is_ok(), "the output buffer must be growable");
+    assert!(result.is_ok(), "the output buffer must be growable");
 }

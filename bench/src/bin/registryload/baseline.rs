@@ -101,7 +101,7 @@ fn acknowledge_registration(request: Head, out: &mut Vec<u8>) {
     let written = connections::write_frame(out, head, response.class(CODEC), |out| {
         response.encode(CODEC, out);
     });
-    debug_assert!(written.is_ok());
+    assert!(written.is_ok());
 }
 
 /// Encodes the frame that pushes one instance, whose data contains `stamp`.

@@ -237,5 +237,5 @@ pub(crate) fn acknowledge_push(push: &Frame<'_>, out: &mut Vec<u8>) {
             response.encode(CODEC, out);
         },
     );
-    debug_assert!(written.is_ok());
+    assert!(written.is_ok());
 }

@@ -141,7 +141,7 @@ impl TokenClient {
         }
 
         // At most one incomplete frame remains, with its two-byte length prefix.
-        debug_assert!(bytes.len() - consumed <= FRAME_BYTES_MAX + 2);
+        assert!(bytes.len() - consumed <= FRAME_BYTES_MAX + 2);
 
         // All token requests of one read are decided together, so a follower contacts the leader
         // once.
