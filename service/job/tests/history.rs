@@ -118,6 +118,10 @@ fn only_a_jobs_own_triggers_displace_its_request_ids() {
     for number in 0..REQUESTS_KEPT {
         let run = trigger_job(&mut harness, "poll", Some(&number.to_string()));
         harness.report_success(run);
+        // Each trigger searches the job's runs, which is slow in an unoptimised build.
+        if number % 2_500 == 2_499 {
+            displace_history(&mut harness);
+        }
     }
     assert_ne!(trigger_job(&mut harness, "poll", Some("monday")), first);
 }

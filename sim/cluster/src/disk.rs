@@ -78,7 +78,7 @@ impl FileState {
     fn make_sector_durable(&mut self, sector_index: usize, sector: &Sector) {
         let end = (sector_index + 1) * SECTOR_BYTES;
         if self.durable.len() < end {
-            self.durable.resize(end, 0);
+            self.resize_durable(end);
         }
         self.durable[end - SECTOR_BYTES..end].copy_from_slice(sector);
     }
@@ -105,7 +105,14 @@ impl FileState {
                 self.make_sector_durable(sector_index, newest);
             }
         }
-        self.durable.resize(self.bytes, 0);
+        self.resize_durable(self.bytes);
+    }
+
+    /// Like `Vec::resize`, which writes one byte at a time in an unoptimised build.
+    fn resize_durable(&mut self, bytes: usize) {
+        self.durable.truncate(bytes);
+        self.durable
+            .append(&mut vec![0; bytes - self.durable.len()]);
     }
 }
 

@@ -35,7 +35,7 @@ const REQUIRED_EVENTS: [&str; 24] = [
 #[test]
 fn no_command_is_lost_or_duplicated_and_reads_are_linearizable() {
     let mut counts = Counts::default();
-    for seed in diwan_sim_cluster::seed_range(1..60) {
+    for seed in diwan_sim_cluster::seed_range(1..diwan_sim_cluster::sample_size(200)) {
         let report = run_simulation(&Options {
             seed,
             seeded_bug: None,
@@ -48,6 +48,10 @@ fn no_command_is_lost_or_duplicated_and_reads_are_linearizable() {
         println!("{count:>10} {name}");
     }
 
+    // The rarest events need all seeds.
+    if !diwan_sim_cluster::is_long_tier() {
+        return;
+    }
     for name in REQUIRED_EVENTS {
         assert!(counts.get(name) > 0, "no {name}");
     }

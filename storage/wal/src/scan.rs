@@ -37,7 +37,9 @@ impl<F: File> SegmentScanner<F> {
         let end = self.window_offset + self.window.len() as u64;
         if offset < self.window_offset || offset + bytes > end {
             let ahead = bytes.max(WINDOW_BYTES).min(self.bytes - offset);
-            self.window.resize(ahead as usize, 0);
+            if self.window.len() != ahead as usize {
+                self.window = vec![0; ahead as usize];
+            }
             self.window_offset = offset;
             if let Err(error) = self.file.read_at(&mut self.window, offset) {
                 self.window.clear();
