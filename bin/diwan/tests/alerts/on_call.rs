@@ -4,25 +4,28 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::sync::mpsc;
 
-use diwan_testkit::{free_address, wait_timeout};
+use diwan_testkit::{eventually, free_address, wait_timeout};
 use serde_json::json;
 
 use super::{MetricsNode, MockEndpoint, RULES};
 
-/// Starts a mail server that rejects its first message. Returns its address and the later messages.
+/// Starts a mail server that rejects its first message and the recipient `gone@example.com`. Returns
+/// its address and the other messages.
 fn start_mail_server() -> (String, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (sender, messages) = mpsc::channel();
 
     std::thread::spawn(move || {
-        for (number, stream) in listener.incoming().flatten().enumerate() {
+        let mut is_first_message = true;
+        for stream in listener.incoming().flatten() {
             let reply = |text: &str| drop(write!(&stream, "{text}\r\n"));
             let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
             reply("220 ready");
             while let Some(command) = lines.next() {
                 match &*command {
-                    "DATA" if number == 0 => reply("451 try again later"),
+                    "RCPT TO:<gone@example.com>" => reply("550 no such user"),
+                    "DATA" if std::mem::take(&mut is_first_message) => reply("451 try again later"),
                     "DATA" => {
                         reply("354 continue");
                         let text = Vec::from_iter(lines.by_ref().take_while(|line| line != "."));
@@ -52,7 +55,7 @@ fn a_silenced_alert_is_emailed_only_after_its_silence_has_ended() {
     server.node.wait_for_upgrade();
 
     server.cli_ok(
-        "metrics receivers put ops --kind email --to ops@example.com --match alertname=\"Errors\"",
+        "metrics receivers put ops --kind email --to gone@example.com --to ops@example.com --match alertname=\"Errors\"",
     );
     server.cli_ok("metrics silences add part=\"cart\" --comment upgrade");
     server.put("rules/shop", &json!({ "text": RULES }));
@@ -77,6 +80,11 @@ fn a_silenced_alert_is_emailed_only_after_its_silence_has_ended() {
     server.cli_ok(&format!("metrics silences delete {silence}"));
     let email = emails.recv_timeout(wait_timeout()).unwrap();
     assert!(email.contains("cart has 1 errors"), "{email}");
+
+    eventually("the error of the rejected address", || {
+        let receivers = server.node.get("/metrics/v1/receivers").to_string();
+        receivers.contains("gone@example.com: ")
+    });
 }
 
 #[test]

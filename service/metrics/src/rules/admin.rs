@@ -12,6 +12,7 @@ use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, Revision};
 
 use super::catalog::{BUILTIN, BUILTIN_TEXT, is_builtin};
+use super::notification_log::addresses_of;
 use super::notify::receiver::Receiver;
 use super::notify::standalone_alert;
 use super::state::{Command, Notification, Rejection, RulesLedger, StoredFile};
@@ -242,7 +243,7 @@ async fn test_receiver(metrics: Metrics, call: ApiRequest) -> Reply<TestResult> 
         Some(it.receivers.get(&name)?.settings.clone())
     })
     .await?;
-    let receiver = Receiver::new(&name, settings, metrics.notification_context())
+    let receiver = Receiver::new(&name, settings.clone(), metrics.notification_context())
         .map_err(ApiError::invalid)?;
 
     let alarm = Alarm::new(
@@ -253,9 +254,12 @@ async fn test_receiver(metrics: Metrics, call: ApiRequest) -> Reply<TestResult> 
         "This is a test notification",
     );
 
-    let notification = Notification::new(standalone_alert(alarm), None);
-    let result = receiver.send(&[notification]).await;
-    Ok(Json(TestResult {
-        error: result.err().map(|it| it.to_string()),
-    }))
+    let notifications = [Notification::new(standalone_alert(alarm), None)];
+    let mut last_error = None;
+    for address in addresses_of(&settings) {
+        if let Err(error) = receiver.send(address, &notifications).await {
+            last_error = Some(error.to_string());
+        }
+    }
+    Ok(Json(TestResult { error: last_error }))
 }

@@ -3,6 +3,9 @@
 //! A group consists of the alerts with one name. For each receiver and group, the state has the
 //! alerts that were firing in the last message. The leader sends a new message whenever the group
 //! differs from that. Alarms have no state, so they wait in a queue instead.
+//!
+//! Each address of an email receiver has its own records, because a mail server can reject one
+//! address and accept the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,8 +35,33 @@ pub(super) struct SentGroup {
     pub(super) receiver: String,
     /// The [`settings_hash`] of the receiver that the message was sent to.
     pub(super) settings_hash: u64,
+    /// The [`group_key`].
     pub(super) group: String,
     pub(super) content: NotifiedGroup,
+}
+
+/// Returns the email addresses of a receiver. Any other receiver has one address, which is empty.
+pub(super) fn addresses_of(settings: &ReceiverSettings) -> BTreeSet<&str> {
+    if settings.to.is_empty() {
+        return BTreeSet::from([""]);
+    }
+    settings.to.iter().map(String::as_str).collect()
+}
+
+/// Returns the key of the messages to one address about the alerts with one name.
+pub(super) fn group_key(address: &str, name: &str) -> String {
+    if address.is_empty() {
+        return name.to_owned();
+    }
+    format!("{address}\n{name}")
+}
+
+/// Returns the name of the alerts in a [`group_key`], if the key belongs to `address`.
+pub(super) fn group_name<'a>(key: &'a str, address: &str) -> Option<&'a str> {
+    if address.is_empty() {
+        return Some(key);
+    }
+    key.strip_prefix(address)?.strip_prefix('\n')
 }
 
 /// Returns a hash of the destination. It does not depend on the release, unlike one of the JSON.
@@ -145,10 +173,13 @@ impl RulesLedger {
 
     /// Returns whether a receiver has last been sent this resolved alert as firing.
     fn is_resolution_needed(&self, id: u64, notification: &Notification) -> bool {
-        let receivers = self.receivers.values();
-        receivers
-            .filter_map(|receiver| receiver.notified.get(notification.alert.name()))
-            .any(|group| group.firing.contains(&id))
+        self.receivers.values().any(|receiver| {
+            let addresses = addresses_of(&receiver.settings).into_iter();
+            addresses
+                .map(|address| group_key(address, notification.alert.name()))
+                .filter_map(|key| receiver.notified.get(&key))
+                .any(|group| group.firing.contains(&id))
+        })
     }
 
     /// Removes the resolved alerts that are old and that no receiver needs.

@@ -16,7 +16,7 @@ use diwan_wire_hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
 use super::file::RULES_MAX;
-use super::notification_log::{NotifiedGroup, SentGroup};
+use super::notification_log::{NotifiedGroup, SentGroup, addresses_of, group_name};
 
 /// The version of the log that adds silences, email, `prometheus.yml`, and notifications from the
 /// state of a group.
@@ -118,7 +118,7 @@ pub(super) struct StoredReceiver {
     /// In version 1, the time at which all firing alerts were last sent. It is `None` after a
     /// change of the settings.
     pub(super) repeated_ms: Option<i64>,
-    /// The last message about each group that has firing alerts, by the name of its alerts.
+    /// The last message about each group that has firing alerts, by the key of the group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) notified: BTreeMap<String, NotifiedGroup>,
 }
@@ -332,6 +332,14 @@ impl RulesLedger {
             for group in receiver.notified.values_mut() {
                 group.time_ms = None;
             }
+
+            let addresses = addresses_of(&receiver.settings);
+            let has_address = |key: &str| {
+                addresses
+                    .iter()
+                    .any(|address| group_name(key, address).is_some())
+            };
+            receiver.notified.retain(|key, _| has_address(key));
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! The task that sends the messages of one receiver.
 //!
-//! Each group has its own backoff, so a message that the receiver rejects delays no other group. A
-//! message is recorded after it has been sent. It is therefore delivered at least once, and twice
-//! if the leader fails between the two steps.
+//! Each group and each email address has its own backoff, so a message that the receiver rejects
+//! delays no other. A message is recorded after it has been sent. It is therefore delivered at least
+//! once, and twice if the leader fails between the two steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -146,7 +146,8 @@ impl Leader {
             Vec::from_iter(planned.map(|planned| self.complete_notification(planned, &catalog)));
 
         if !notifications.is_empty() {
-            let result = receiver.send(&notifications).await;
+            // Only the updates of a chat share a message, and a chat has one address.
+            let result = receiver.send(&updates[0].address, &notifications).await;
             let counter = match result {
                 Ok(()) => &counters.delivered_messages,
                 Err(DeliveryError::Rejected(_)) => &counters.rejected_messages,

@@ -2,7 +2,6 @@
 //! [`delivery`] sends what is due until the receiver has the current state.
 
 pub(super) mod delivery;
-mod email;
 pub(super) mod message;
 pub(super) mod plan;
 pub(super) mod receiver;

@@ -9,7 +9,9 @@ use diwan_service_role::DELIVERY_PERIOD;
 use diwan_wire_admin::alerts::ReceiverKind;
 
 use super::receiver::Receiver;
-use crate::rules::notification_log::{NotifiedGroup, SentGroup, settings_hash};
+use crate::rules::notification_log::{
+    NotifiedGroup, SentGroup, addresses_of, group_key, group_name, settings_hash,
+};
 use crate::rules::silences::Silences;
 use crate::rules::state::{Alert, Command, Notification, RulesLedger, StoredReceiver, fingerprint};
 
@@ -23,9 +25,14 @@ const QUEUE_GROUP: &str = "";
 /// The firing alerts of a group with the keys of their rules, by fingerprint.
 type FiringAlerts<'a> = BTreeMap<u64, (&'a str, &'a Arc<Alert>)>;
 
-/// The step that brings a receiver up to date about one group.
+/// The step that brings one address of a receiver up to date about one group.
+#[derive(Default)]
 pub(in crate::rules) struct Update {
+    /// The [`group_key`].
     pub(in crate::rules) group: String,
+    pub(in crate::rules) address: String,
+    /// For the queue, the position after the last notification that the message covers.
+    queue_end: u64,
     /// The content of the message. It is empty if only the record has to change.
     pub(in crate::rules) notifications: Vec<Notification>,
     /// The command to submit once the message has been delivered.
@@ -42,11 +49,15 @@ pub(in crate::rules) struct GroupMemory {
     /// The alerts in the messages without a response. The receiver may have either state of them,
     /// so it needs the current one.
     unconfirmed: BTreeSet<u64>,
+    /// The position in the queue that this address has reached. The ledger has only the lowest
+    /// position of all addresses.
+    queue_position: u64,
 }
 
 impl GroupMemory {
     pub(in crate::rules) fn record_delivery(&mut self, update: &Update, now_ms: i64) {
         self.unconfirmed.clear();
+        self.queue_position = update.queue_end;
         if !update.notifications.is_empty() {
             self.sent_ms = Some(now_ms);
         }
@@ -77,26 +88,35 @@ impl Planner<'_> {
         let Some(stored) = self.ledger.receivers.get(&self.receiver.name) else {
             return Vec::new();
         };
-        let mut updates = Vec::from_iter(self.plan_queue(stored));
+        let addresses = addresses_of(&self.receiver.settings);
+        let mut updates = self.plan_queue(stored, &addresses, memories);
         // In version 1, a reminder would repeat an alert that is still in the queue.
         if !self.ledger.is_upgraded && !updates.is_empty() {
             return updates;
         }
 
         let firing_groups = self.ledger.firing_groups();
-        let mut names = BTreeSet::from_iter(firing_groups.keys().map(|name| (*name).to_owned()));
-        names.extend(stored.notified.keys().chain(memories.keys()).cloned());
-        names.remove(QUEUE_GROUP);
-
         let no_alerts = FiringAlerts::new();
-        for name in names {
-            let firing = firing_groups.get(&*name).unwrap_or(&no_alerts);
-            let memory = memories.get(&name).cloned().unwrap_or_default();
-            let update = self.plan_group(stored, &name, firing, &memory);
-            if update.is_none() && firing.is_empty() {
-                memories.remove(&name);
+        for address in addresses {
+            let keys = stored.notified.keys().chain(memories.keys());
+            let earlier_names = keys.filter_map(|key| group_name(key, address));
+            let names = earlier_names.chain(firing_groups.keys().copied());
+            let mut names = BTreeSet::from_iter(names.map(str::to_owned));
+            names.remove(QUEUE_GROUP);
+
+            for name in names {
+                let key = group_key(address, &name);
+                let firing = firing_groups.get(&*name).unwrap_or(&no_alerts);
+                let memory = memories.get(&key).cloned().unwrap_or_default();
+                match self.plan_group(stored, &key, firing, &memory) {
+                    Some(update) => updates.push(Update {
+                        address: address.to_owned(),
+                        ..update
+                    }),
+                    None if firing.is_empty() => drop(memories.remove(&key)),
+                    None => {}
+                }
             }
-            updates.extend(update);
         }
         updates
     }
@@ -114,30 +134,65 @@ impl Planner<'_> {
         notifications.extract_if(.., is_expired).count() as u64
     }
 
-    fn plan_queue(&self, stored: &StoredReceiver) -> Option<Update> {
-        let queued = self.ledger.queued_from(stored.position);
-        if queued.len() == 0 {
-            return None;
+    /// Returns an update for each address that has not reached the end of the queue, and one that
+    /// records the position which all addresses have reached.
+    fn plan_queue(
+        &self,
+        stored: &StoredReceiver,
+        addresses: &BTreeSet<&str>,
+        memories: &BTreeMap<String, GroupMemory>,
+    ) -> Vec<Update> {
+        let record_position = |position| Command::Delivered {
+            receiver: self.receiver.name.clone(),
+            position,
+            repeated_ms: None,
+        };
+        let queue_end = self.ledger.queue_end();
+
+        let mut updates = Vec::new();
+        let mut lowest_position = queue_end;
+        for address in addresses {
+            let group = group_key(address, QUEUE_GROUP);
+            let reached = memories
+                .get(&group)
+                .map_or(0, |memory| memory.queue_position);
+            let position = stored.position.max(reached);
+            lowest_position = lowest_position.min(position);
+            if position >= queue_end {
+                continue;
+            }
+
+            let mut notifications = self.wanted_notifications_from(position);
+            updates.push(Update {
+                group,
+                address: (*address).to_owned(),
+                queue_end,
+                expired: self.remove_expired(&mut notifications),
+                notifications,
+                record: address.is_empty().then(|| record_position(queue_end)),
+            });
         }
 
+        // The update of an empty address carries its own record.
+        if lowest_position > stored.position && !addresses.contains("") {
+            updates.push(Update {
+                group: QUEUE_GROUP.to_owned(),
+                record: Some(record_position(lowest_position)),
+                ..Update::default()
+            });
+        }
+        updates
+    }
+
+    fn wanted_notifications_from(&self, position: u64) -> Vec<Notification> {
         // After an upgrade, the changes that remain in the queue are covered by their groups.
         let is_wanted = |notification: &&Notification| {
             (notification.is_alarm() || !self.ledger.is_upgraded)
                 && self.receiver.accepts(notification)
                 && !self.is_silenced(&notification.alert)
         };
-        let mut notifications = Vec::from_iter(queued.filter(is_wanted).cloned());
-
-        Some(Update {
-            group: QUEUE_GROUP.to_owned(),
-            expired: self.remove_expired(&mut notifications),
-            notifications,
-            record: Some(Command::Delivered {
-                receiver: self.receiver.name.clone(),
-                position: self.ledger.queue_end(),
-                repeated_ms: None,
-            }),
-        })
+        let queued = self.ledger.queued_from(position);
+        queued.filter(is_wanted).cloned().collect()
     }
 
     fn is_alertmanager(&self) -> bool {
@@ -158,11 +213,11 @@ impl Planner<'_> {
     fn last_message(
         &self,
         stored: &StoredReceiver,
-        name: &str,
+        key: &str,
         firing: &FiringAlerts<'_>,
     ) -> NotifiedGroup {
         if self.ledger.is_upgraded {
-            return stored.notified.get(name).cloned().unwrap_or_default();
+            return stored.notified.get(key).cloned().unwrap_or_default();
         }
 
         let selected = firing
@@ -179,11 +234,11 @@ impl Planner<'_> {
     fn plan_group(
         &self,
         stored: &StoredReceiver,
-        name: &str,
+        key: &str,
         firing: &FiringAlerts<'_>,
         memory: &GroupMemory,
     ) -> Option<Update> {
-        let last = self.last_message(stored, name, firing);
+        let last = self.last_message(stored, key, firing);
         let sent_ids = &last.firing | &memory.unconfirmed;
 
         // A silenced alert never causes a message. It stays in the messages of a receiver that
@@ -230,10 +285,11 @@ impl Planner<'_> {
         }
 
         (has_message || content != last).then(|| Update {
-            group: name.to_owned(),
+            group: key.to_owned(),
             notifications,
-            record: self.record_command(name, &last, content),
+            record: self.record_command(key, &last, content),
             expired,
+            ..Update::default()
         })
     }
 

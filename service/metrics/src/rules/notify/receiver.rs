@@ -9,13 +9,12 @@ use axum::http::{Method, StatusCode, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use diwan_core_http::client::{Client, Limits};
-use diwan_service_role::{DeliveryError, MailService};
+use diwan_service_role::{DeliveryError, Email, MailService};
 use diwan_storage_spool::{Endpoint, EndpointError};
 use diwan_wire_admin::alerts::{ReceiverKind, ReceiverSettings};
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::email::Recipients;
 use super::{NotificationContext, message};
 use crate::rules::selector::{AlertSelector, InvalidSelector};
 use crate::rules::state::{Alert, Notification};
@@ -58,7 +57,7 @@ pub(in crate::rules) enum SettingsError {
 
 enum Destination {
     Http(Endpoint),
-    Email(Arc<dyn MailService>, Recipients),
+    Email(Arc<dyn MailService>),
 }
 
 pub(in crate::rules) struct Receiver {
@@ -111,10 +110,32 @@ fn email_destination(
     {
         return Err(SettingsError::Address(format!("{invalid:.100}")));
     }
-    Ok(Destination::Email(
-        mailer,
-        Recipients::new(settings.to.clone()),
-    ))
+    Ok(Destination::Email(mailer))
+}
+
+/// Sends one email. Its error names the address.
+async fn send_email(
+    mailer: &dyn MailService,
+    to: &str,
+    notifications: &[&Notification],
+) -> Result<(), DeliveryError> {
+    let (subject, text) = message::email_content(notifications);
+    let email = Email {
+        to,
+        subject: &subject,
+        text: &text,
+    };
+
+    let mut result = mailer.send(email).await;
+    if let Err(
+        DeliveryError::Unavailable(reason)
+        | DeliveryError::Rejected(reason)
+        | DeliveryError::NoResponse(reason),
+    ) = &mut result
+    {
+        *reason = format!("{to}: {reason}");
+    }
+    result
 }
 
 fn hmac_sha256_base64(key: &str, message: &str) -> String {
@@ -217,17 +238,16 @@ impl Receiver {
         (path, body)
     }
 
-    /// Makes one attempt to deliver the notifications.
+    /// Makes one attempt to deliver the notifications. Only an email receiver uses `address`.
     pub(in crate::rules) async fn send(
         &self,
+        address: &str,
         notifications: &[Notification],
     ) -> Result<(), DeliveryError> {
         for message in message::split_into_messages(self.settings.kind, notifications) {
             match &self.destination {
                 Destination::Http(endpoint) => self.post_message(endpoint, &message).await?,
-                Destination::Email(mailer, recipients) => {
-                    recipients.send(&**mailer, &message).await?;
-                }
+                Destination::Email(mailer) => send_email(&**mailer, address, &message).await?,
             }
         }
         Ok(())

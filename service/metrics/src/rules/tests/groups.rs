@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use diwan_service_role::{Alarm, DeliveryError, Email, MailService, Task};
 use diwan_storage_log::LogTime;
 use diwan_storage_service_host::{Context, Output, Service as _};
-use diwan_wire_admin::alerts::{ReceiverSettings, Silence};
+use diwan_wire_admin::alerts::{ReceiverKind, ReceiverSettings, Silence};
 use proptest::prelude::*;
 
 use crate::rules::notify::plan::{GroupMemory, Planner};
 use crate::rules::notify::receiver::Receiver;
+use crate::rules::notify::{NotificationContext, standalone_alert};
 use crate::rules::silences::Silences;
 use crate::rules::state::{
     Alert, Command, Outcome, Rejection, RulesLedger, StringPairs, Transition, fingerprint,
@@ -304,4 +306,108 @@ proptest! {
         cluster.send_round(Network::Delivers);
         prop_assert_eq!(&cluster.open_incidents, &firing);
     }
+}
+
+/// Accepts every address. The tests of planning send nothing.
+struct UnusedMailer;
+
+impl MailService for UnusedMailer {
+    fn is_address(&self, _: &str) -> bool {
+        true
+    }
+
+    fn send<'a>(&'a self, _: Email<'a>) -> Task<'a, Result<(), DeliveryError>> {
+        unreachable!("planning sends no email")
+    }
+}
+
+impl Cluster {
+    fn put_email_receiver(&mut self, addresses: &[&str]) {
+        let settings = ReceiverSettings {
+            kind: ReceiverKind::Email,
+            to: addresses.iter().map(ToString::to_string).collect(),
+            ..ReceiverSettings::default()
+        };
+        self.apply(Command::Receiver {
+            name: "ops".to_owned(),
+            settings: Some(settings),
+        })
+        .unwrap();
+        self.memories.clear();
+    }
+
+    /// Sends the emails that are due, except those to `rejected_address`. Returns each as its
+    /// address and its alerts, such as `ann +A -A`.
+    fn send_emails(&mut self, rejected_address: &str) -> Vec<String> {
+        let settings = self.ledger.receivers["ops"].settings.clone();
+        let context = NotificationContext {
+            mailer: Some(Arc::new(UnusedMailer)),
+            ..NotificationContext::default()
+        };
+        let planner = Planner {
+            ledger: &self.ledger,
+            receiver: &Receiver::new("ops", settings, context).unwrap(),
+            silences: &Silences::new(self.ledger.silences.values().cloned()),
+            now_ms: self.now_ms,
+        };
+
+        let mut emails = Vec::new();
+        for update in planner.due_updates(&mut self.memories) {
+            if !update.notifications.is_empty() {
+                if update.address == rejected_address {
+                    continue;
+                }
+                let alerts = update.notifications.iter().map(|notification| {
+                    let sign = notification.resolved_ms.map_or('+', |_| '-');
+                    format!(" {sign}{}", notification.alert.name())
+                });
+                emails.push(format!("{}{}", update.address, String::from_iter(alerts)));
+            }
+
+            let memory = self.memories.entry(update.group.clone()).or_default();
+            memory.record_delivery(&update, self.now_ms);
+            if let Some(record) = update.record {
+                self.apply(record).unwrap();
+            }
+        }
+        emails
+    }
+}
+
+#[test]
+fn a_rejected_email_address_does_not_affect_the_alerts_of_the_others() {
+    let mut cluster = Cluster::new(2);
+    cluster.put_email_receiver(&["ann", "bob"]);
+
+    cluster.set_firing("A1", true);
+    assert_eq!(cluster.send_emails("bob"), ["ann +A"]);
+    cluster.fail_over();
+    assert!(cluster.send_emails("bob").is_empty());
+
+    // The address that has missed the first alert does not get its resolution.
+    cluster.set_firing("A1", false);
+    cluster.set_firing("A2", true);
+    assert_eq!(cluster.send_emails("bob"), ["ann +A -A"]);
+    assert_eq!(cluster.send_emails("nobody"), ["bob +A"]);
+    assert!(cluster.send_emails("nobody").is_empty());
+
+    cluster.put_email_receiver(&["bob"]);
+    assert_eq!(cluster.ledger.receivers["ops"].notified.len(), 1);
+}
+
+#[test]
+fn each_email_address_gets_each_alarm_once() {
+    let mut cluster = Cluster::new(2);
+    cluster.put_email_receiver(&["ann", "bob"]);
+
+    for name in ["X", "Y"] {
+        let alarm = standalone_alert(Alarm::new(&[("alertname", name)], "failed"));
+        cluster.apply(Command::Notify(alarm)).unwrap();
+        assert_eq!(cluster.send_emails("bob"), [format!("ann +{name}")]);
+    }
+    assert_eq!(cluster.send_emails("nobody"), ["bob +X +Y"]);
+
+    // The next round records that all addresses have the alarms.
+    assert!(cluster.send_emails("nobody").is_empty());
+    assert!(cluster.ledger.queue.is_empty());
 }
