@@ -137,8 +137,22 @@ fn sanitize_line(text: &str) -> String {
     line + "\n"
 }
 
+/// Returns `text` for an email. Its further lines are indented, so that none looks like a heading.
+fn indent_lines(text: &str) -> String {
+    let lines = text.lines().map(|line| {
+        line.replace(
+            |character: char| character.is_control() && character != '\t',
+            " ",
+        )
+    });
+    Vec::from_iter(lines).join("\n  ") + "\n"
+}
+
+/// Converts users' text to complete lines of a message.
+type TextFormat = fn(&str) -> String;
+
 /// Returns a line with an alert's summary and labels, and a second one with its description.
-fn describe_alert(Notification { alert, .. }: &Notification) -> String {
+fn describe_alert(Notification { alert, .. }: &Notification, format_text: TextFormat) -> String {
     let annotations = ["summary", "description", "message"].into_iter();
     let mut texts = annotations
         .filter_map(|key| alert.annotations.get(key))
@@ -147,22 +161,22 @@ fn describe_alert(Notification { alert, .. }: &Notification) -> String {
     let labels = Vec::from_iter(labels.map(|(name, value)| format!("{name}={value}"))).join(", ");
 
     let summary = texts.next();
-    let first_line = sanitize_line(&match summary {
+    let first_line = format_text(&match summary {
         Some(summary) if labels.is_empty() => format!("- {summary}"),
         Some(summary) => format!("- {summary} ({labels})"),
         None => format!("- {labels}"),
     });
 
     match texts.find(|text| !text.is_empty() && Some(*text) != summary) {
-        Some(description) => first_line + &sanitize_line(&format!("  {description}")),
+        Some(description) => first_line + &format_text(&format!("  {description}")),
         None => first_line,
     }
 }
 
 /// Returns a line for the runbook of an alert and one for its chart, if it has them.
-fn link_lines(notification: &Notification) -> Vec<String> {
+fn link_lines(notification: &Notification, format_text: TextFormat) -> Vec<String> {
     let runbook = notification.alert.annotations.get("runbook_url");
-    let runbook = runbook.map(|url| sanitize_line(&format!("Runbook: {}", url.trim())));
+    let runbook = runbook.map(|url| format_text(&format!("Runbook: {}", url.trim())));
     // The URL of a chart is percent-encoded, and would be useless if it were shortened.
     let chart = Some(&notification.chart_url).filter(|url| !url.is_empty());
     runbook
@@ -171,8 +185,9 @@ fn link_lines(notification: &Notification) -> Vec<String> {
         .collect()
 }
 
-fn heading_line(status: &str, count: usize, name: &str) -> String {
-    sanitize_line(&format!("[{}:{count}] {name}", status.to_uppercase()))
+fn group_heading(status: &str, count: usize, name: &str) -> String {
+    let name = name.replace(char::is_control, " ");
+    format!("[{}:{count}] {name}", status.to_uppercase())
 }
 
 /// Returns the subject and the text of an email about the alerts of one group.
@@ -186,29 +201,21 @@ pub(in crate::rules) fn email_content(notifications: &[&Notification]) -> (Strin
             continue;
         };
 
-        let heading = heading_line(status, alerts.len(), first.alert.name());
-        subject.get_or_insert_with(|| heading.trim_end().to_owned());
-        text += &heading;
-        text.extend(
-            alerts
-                .iter()
-                .copied()
-                .take(ALERTS_PER_EMAIL)
-                .map(describe_alert),
-        );
+        let heading = group_heading(status, alerts.len(), first.alert.name());
+        text += &indent_lines(&heading);
+        subject.get_or_insert(heading);
+
+        let listed = alerts.iter().take(ALERTS_PER_EMAIL);
+        text.extend(listed.map(|alert| describe_alert(alert, indent_lines)));
         if let Some(unlisted @ 1..) = alerts.len().checked_sub(ALERTS_PER_EMAIL) {
             text += &format!("{unlisted} more: run `diwan metrics alerts`\n");
         }
         text.push('\n');
     }
 
-    text.extend(
-        notifications
-            .first()
-            .copied()
-            .into_iter()
-            .flat_map(link_lines),
-    );
+    if let Some(first) = notifications.first() {
+        text.extend(link_lines(first, indent_lines));
+    }
     (subject.unwrap_or_default(), text)
 }
 
@@ -242,17 +249,20 @@ pub(in crate::rules) fn chat_text(notifications: &[&Notification]) -> String {
     // The headings come first, and then the groups take turns, so that a large one hides no other.
     let headings = groups
         .iter()
-        .map(|((status, name), group)| heading_line(status, group.len(), name));
+        .map(|((status, name), group)| sanitize_line(&group_heading(status, group.len(), name)));
     let mut sections = Vec::from_iter(headings.take_while(&mut try_reserve));
     let mut links = Vec::from_iter(groups.iter().map(|((status, _), group)| match *status {
-        "firing" => link_lines(group[0]),
+        "firing" => link_lines(group[0], sanitize_line),
         _ => Vec::new(),
     }));
 
     let mut listed_count = 0;
     for turn in 0..10 {
         for (section, group) in sections.iter_mut().zip(groups.values_mut()) {
-            if let Some(lines) = group.pop().map(describe_alert).filter(&mut try_reserve) {
+            let lines = group
+                .pop()
+                .map(|alert| describe_alert(alert, sanitize_line));
+            if let Some(lines) = lines.filter(&mut try_reserve) {
                 *section += &lines;
                 listed_count += 1;
             }

@@ -309,18 +309,23 @@ fn chats_and_emails_have_the_description_and_the_links() {
     Arc::make_mut(&mut notification.alert)
         .annotations
         .extend(to_pairs(&[
-            ("description", "0 of 3 probes\npassed"),
+            ("description", "run:\r\nmysql <fix.sql"),
             ("runbook_url", "https://wiki/down"),
         ]));
 
-    let alert = "[FIRING:1] Down\n- a is down (host=a)\n  0 of 3 probes passed\n";
+    let alert = "[FIRING:1] Down\n- a is down (host=a)\n";
     let links = "Runbook: https://wiki/down\nChart: https://diwan/#/metrics?query=up";
     assert_eq!(
         chat_text(&[&notification]),
-        format!("Diwan alerts\n{alert}{links}")
+        format!("Diwan alerts\n{alert}  run:  mysql ＜fix.sql\n{links}")
     );
+
+    // An email keeps the lines and the characters of the description.
     assert_eq!(
         email_content(&[&notification]),
-        ("[FIRING:1] Down".to_owned(), format!("{alert}\n{links}\n"))
+        (
+            "[FIRING:1] Down".to_owned(),
+            format!("{alert}  run:\n  mysql <fix.sql\n\n{links}\n")
+        )
     );
 }
