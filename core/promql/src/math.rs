@@ -66,7 +66,8 @@ pub(crate) struct Accumulator {
 }
 
 impl Reduction {
-    #[inline]
+    // Inlining lets a loop over the steps decide the kind of reduction once.
+    #[inline(always)]
     pub(crate) fn add(self, state: &mut Accumulator, value: f64) {
         state.count += 1.0;
         let count = state.count;

@@ -4,8 +4,8 @@ use promql_parser::parser::Expr;
 
 use crate::evaluate::Evaluator;
 use crate::math::{self, Accumulator, CompensatedSum, Reduction};
-use crate::select::Window;
-use crate::vector::{Row, Sink, Steps};
+use crate::select::{RangeRow, Window};
+use crate::vector::{Row, Sink, Slot, Steps};
 use crate::{Annotation, Labels, METRIC_NAME, QueryError, Sample};
 
 /// Number of samples that are processed between two checks for cancellation.
@@ -28,6 +28,7 @@ fn reduce_window(window: Window<'_>, reduction: Reduction) -> Option<f64> {
 }
 
 /// Returns the change over the whole window, extrapolated from its first and last samples.
+#[inline(always)]
 fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
     let [first, .., last] = window.samples else {
         return None;
@@ -40,6 +41,11 @@ fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
             .windows(2)
             .filter(|item| item[1].value < item[0].value);
         change = resets.fold(change, |change, pair| change + pair[0].value);
+    }
+
+    // Most counters of a service do not change in most windows, and the rest is mostly divisions.
+    if change == 0.0 {
+        return Some(change);
     }
 
     let sampled = ms_to_seconds(last.time_ms - first.time_ms);
@@ -62,6 +68,7 @@ fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
     Some(change * ((sampled + before + after) / sampled))
 }
 
+#[inline(always)]
 fn rate_per_second(window: Window<'_>) -> Option<f64> {
     Some(extrapolated_change(window, true)? / ms_to_seconds(window.end_ms - window.start_ms))
 }
@@ -159,6 +166,27 @@ fn check_counter(labels: &Labels) -> Option<Annotation> {
 }
 
 impl Evaluator<'_> {
+    /// Returns the result of `function` for each step and its window.
+    fn apply_to_windows(
+        &self,
+        row: &RangeRow<'_>,
+        function: impl Fn(usize, Window<'_>) -> Option<f64>,
+    ) -> Result<Vec<Slot>, QueryError> {
+        let windows = row.windows.for_samples(row.samples);
+        let mut values = Vec::with_capacity(windows.size_hint().0);
+        let mut samples_since_check = 0;
+
+        for (step, window) in windows.enumerate() {
+            samples_since_check += window.samples.len();
+            if samples_since_check > SAMPLES_PER_CHECK {
+                samples_since_check = 0;
+                self.check_cancelled()?;
+            }
+            values.push(function(step, window).into());
+        }
+        Ok(values)
+    }
+
     /// Evaluates a function whose arguments are a range vector and at most one scalar.
     pub(crate) fn eval_over_time(
         &self,
@@ -178,17 +206,15 @@ impl Evaluator<'_> {
         // The name of the last metric that was examined for remarks.
         let mut annotated_metric = None;
         self.eval_ranges(range, steps, &mut |row| {
-            let mut values = Vec::with_capacity(steps.count);
-            let mut samples_since_check = 0;
-            for (step, window) in row.windows.for_samples(row.samples).enumerate() {
-                samples_since_check += window.samples.len();
-                if samples_since_check > SAMPLES_PER_CHECK {
-                    samples_since_check = 0;
-                    self.check_cancelled()?;
-                }
-                let argument = scalar.get(step).copied().unwrap_or_default();
-                values.push(function(window, steps.time_ms(step), argument).into());
-            }
+            // `rate` is in most queries, so it gets a loop without an indirect call.
+            let values = if name == "rate" {
+                self.apply_to_windows(&row, |_, window| rate_per_second(window))
+            } else {
+                self.apply_to_windows(&row, |step, window| {
+                    let argument = scalar.get(step).copied().unwrap_or_default();
+                    function(window, steps.time_ms(step), argument)
+                })
+            }?;
 
             let row = Row {
                 labels: row.labels.clone(),

@@ -1,5 +1,8 @@
 //! Streams of bits, least significant bit first.
 
+/// The number of bits that one read of eight bytes yields at any position.
+const PEEKED_BITS: u32 = 57;
+
 /// Returns the number of significant bits.
 pub(crate) fn bit_length(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
@@ -48,6 +51,15 @@ pub(crate) fn excess_bits(value: u64, order: u32) -> u32 {
     bit_length(value).saturating_sub(order)
 }
 
+/// Returns the fewer than eight bytes from `start` on, followed by zeros.
+#[cold]
+fn pad_last_word(bytes: &[u8], start: usize) -> [u8; 8] {
+    let rest = bytes.get(start..).unwrap_or_default();
+    let mut word = [0; 8];
+    word[..rest.len()].copy_from_slice(rest);
+    word
+}
+
 /// Reads bits. Beyond the end of its input it returns zeros.
 pub(crate) struct BitReader<'a> {
     pub(crate) bytes: &'a [u8],
@@ -55,15 +67,14 @@ pub(crate) struct BitReader<'a> {
 }
 
 impl BitReader<'_> {
-    /// Returns the next 57 or more bits.
+    /// Returns at least the next [`PEEKED_BITS`] bits.
     #[inline]
     fn peek(&self) -> u64 {
-        let rest = self.bytes.get(self.position / 8..).unwrap_or_default();
-        let word = rest.first_chunk().copied().unwrap_or_else(|| {
-            let mut word = [0; 8];
-            word[..rest.len()].copy_from_slice(rest);
-            word
-        });
+        let start = self.position / 8;
+        let word = match self.bytes.get(start..start + 8) {
+            Some(word) => word.try_into().unwrap_or_default(),
+            None => pad_last_word(self.bytes, start),
+        };
         u64::from_le_bytes(word) >> (self.position % 8)
     }
 
@@ -84,15 +95,25 @@ impl BitReader<'_> {
     }
 
     /// Reads a code. If it starts with `zeros_max` zeros, skips only them and returns `None`.
-    #[inline]
+    // The decoder keeps its state in registers only if this is inlined.
+    #[inline(always)]
     pub(crate) fn take_code(&mut self, order: u32, zeros_max: u32) -> Option<u64> {
-        let zeros = self.peek().trailing_zeros();
+        let word = self.peek();
+        let zeros = word.trailing_zeros();
         if zeros >= zeros_max {
             self.position += zeros_max as usize;
             return None;
         }
-        self.position += zeros as usize + 1;
+
+        let prefix = zeros + 1;
         let count = order + zeros.saturating_sub(1);
-        Some(self.take_bits(count) | u64::from(zeros > 0).wrapping_shl(count))
+        self.position += prefix as usize;
+        let value = if prefix + count <= PEEKED_BITS {
+            self.position += count as usize;
+            word >> prefix & ((1 << count) - 1)
+        } else {
+            self.take_bits(count)
+        };
+        Some(value | u64::from(zeros > 0).wrapping_shl(count))
     }
 }
