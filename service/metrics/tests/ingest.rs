@@ -38,7 +38,7 @@ async fn a_gauge_is_not_counted_twice_after_its_sender_creates_its_first_counter
     let start_ms = now_ms() - 100_000;
     let nanoseconds = |offset_s: i64| ((start_ms + offset_s * 1_000) * 1_000_000).to_string();
     let gauge = |name: &str, offset_s| {
-        let point = json!({ "timeUnixNano": nanoseconds(offset_s), "asInt": 7 });
+        let point = json!({ "startTimeUnixNano": nanoseconds(0), "timeUnixNano": nanoseconds(offset_s), "asInt": 7 });
         json!({ "name": name, "gauge": { "dataPoints": [point] } })
     };
     let counter = |offset_s| {

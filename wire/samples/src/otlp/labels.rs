@@ -94,7 +94,7 @@ fn identifying_start_ns(
     metrics.filter_map(cumulative_start_ns).min()
 }
 
-/// How a sender was named while it had only gauges, which have no start time.
+/// How a sender was named while it had only gauges and summaries.
 pub(super) struct FormerName {
     /// The label `instance`. It is empty if the sender had none.
     pub(super) instance: String,

@@ -22,7 +22,7 @@ use names::{metric_name, unit_suffixes};
 /// The time for which a query still finds the last sample of a series that has ended.
 const LOOKBACK_MS: i64 = 300_000;
 /// The time that a sender may take between listing its metrics and reading them.
-const COLLECTION_MS_MAX: i64 = 10_000;
+const COLLECTION_MS_MAX: i64 = 25_000;
 
 /// Formats the bound of a bucket or a quantile.
 fn bound_text(bound: f64) -> String {
@@ -48,6 +48,8 @@ struct ResourceConverter<'a> {
     /// The Prometheus name of the current metric.
     name: String,
     is_delta: bool,
+    /// Whether the current metric is of a type whose start time does not name its sender.
+    can_predate_instance: bool,
     /// The scope of the current metric, if another scope has a metric of the same name.
     ambiguous_scope: Option<&'a ScopeName>,
     latest_ms: Option<i64>,
@@ -103,6 +105,9 @@ impl ResourceConverter<'_> {
         }
         pairs.push((METRIC_NAME, &name));
 
+        if self.can_predate_instance {
+            self.end_former_series(&pairs, point.time_ms);
+        }
         self.batch.start(&mut pairs);
         self.batch.set_delta(point.delta);
         let value = if point.is_stale { STALE_MARKER } else { value };
@@ -113,25 +118,25 @@ impl ResourceConverter<'_> {
         self.batch.check_size()
     }
 
-    /// Ends the series that a gauge had before its sender was named after its first counter.
-    fn end_former_series(&mut self, point: &PointContext) {
+    /// Ends the series that had these labels before its sender was named after its first counter.
+    fn end_former_series(&mut self, labels: &[(&str, &str)], time_ms: i64) {
         let Some(former) = &self.resource.former_name else {
             return;
         };
-        if point.time_ms - former.until_ms > LOOKBACK_MS {
+        if time_ms - former.until_ms > LOOKBACK_MS {
             return;
         }
 
-        let mut labels = point.labels.clone();
-        labels.insert("instance".to_owned(), former.instance.clone());
-        labels.insert(METRIC_NAME.to_owned(), self.name.clone());
+        let mut labels = labels.to_vec();
+        labels.retain(|(name, _)| *name != "instance");
+        labels.push(("instance", &former.instance));
 
         let mut key = String::new();
-        if key::encode(&mut Vec::from_iter(labels), &mut key).is_ok() {
+        if key::encode(&mut labels, &mut key).is_ok() {
             self.batch.push_renamed_series(RenamedSeries {
                 key,
                 last_used_ms: former.until_ms + COLLECTION_MS_MAX,
-                replaced_ms: point.time_ms,
+                replaced_ms: time_ms,
             });
         }
     }
@@ -242,9 +247,6 @@ impl ResourceConverter<'_> {
             data.time_unix_nano,
             data.flags,
         );
-        if data.start_time_unix_nano == 0 {
-            self.end_former_series(&point);
-        }
         self.add_sample(&point, "", None, data.value())?;
         data.exemplars
             .iter()
@@ -263,6 +265,7 @@ impl ResourceConverter<'_> {
         let units = unit_suffixes(&truncate(&metric.unit));
         self.name = metric_name(&truncate(&metric.name), &units, last_word);
         self.is_delta = temporality == DELTA;
+        self.can_predate_instance = metric.gauge.is_some() || metric.summary.is_some();
         self.batch
             .describe(&self.name, kind, &metric.description, &units.join("_"));
     }
@@ -316,7 +319,7 @@ impl ResourceConverter<'_> {
             is_stale: false,
         };
         self.name = "target_info".to_owned();
-        self.end_former_series(&point);
+        self.can_predate_instance = true;
         self.add_sample(&point, "", None, 1.0)
     }
 }
@@ -339,6 +342,7 @@ fn convert_resource(
         resource: ResourceLabels::new(resource_metrics, promoted),
         name: String::new(),
         is_delta: false,
+        can_predate_instance: false,
         ambiguous_scope: None,
         latest_ms: None,
     };
