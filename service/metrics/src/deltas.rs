@@ -132,9 +132,10 @@ fn split_by_sender(batch: &Batch) -> BTreeMap<Sender, Batch> {
     parts
 }
 
+/// Returns a hash of the deltas. SOFALookout's client can repeat them next to newer gauges.
 fn content_hash(batch: &Batch) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for series in batch.series() {
+    for series in batch.series().filter(|series| series.delta.is_some()) {
         (series.key, series.delta.map(|delta| delta.start_ms)).hash(&mut hasher);
         for sample in series.samples {
             to_wire_sample(sample).hash(&mut hasher);

@@ -109,6 +109,18 @@ async fn deltas_are_accumulated_once_locally_and_for_remote_write() {
 }
 
 #[tokio::test]
+async fn a_delta_that_is_repeated_next_to_a_newer_gauge_counts_once() {
+    let node = start_single_node(|_| {}).await;
+    let start_ms = now_ms() - 10_000;
+    for gauge_ms in [start_ms, start_ms + 1_000] {
+        let point = json!({ "timeUnixNano": (gauge_ms * 1_000_000).to_string(), "asInt": 7 });
+        let gauge = json!({ "name": "queue", "gauge": { "dataPoints": [point] } });
+        export_otlp_metrics(&node, &[gauge, delta_counter(start_ms, 2)]).await;
+    }
+    assert_eq!(node.query_values("orders_total").await, [2.0]);
+}
+
+#[tokio::test]
 async fn deltas_through_a_load_balancer_add_up_also_while_nodes_fail() {
     let network = TestNetwork::default();
     let names = ["a", "b", "c"];
