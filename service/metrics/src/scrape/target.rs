@@ -10,7 +10,10 @@ use super::client::TargetClient;
 use super::stable_hash;
 use crate::prometheus_file::{LabelSet, PageSettings};
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The bounds of the timeout of a target that has none of its own. One slow response makes all its
+/// series stale, so a short interval does not shorten the timeout further.
+const TIMEOUT_MIN: Duration = Duration::from_secs(5);
+const TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) enum ScrapeSource {
     Http(Endpoint, Arc<TargetClient>),
@@ -48,7 +51,7 @@ impl Target {
                 .into(),
             discovered_labels: LabelSet::new(),
             interval,
-            timeout: DEFAULT_TIMEOUT.min(interval),
+            timeout: interval.clamp(TIMEOUT_MIN, TIMEOUT_MAX),
             page: Arc::default(),
         }
     }
