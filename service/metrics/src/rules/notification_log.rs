@@ -14,7 +14,7 @@ use diwan_wire_admin::alerts::ReceiverSettings;
 use diwan_wire_hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
-use super::state::{Alert, Notification, QUEUE_MAX, RulesLedger, fingerprint};
+use super::state::{Alert, Notification, QUEUE_MAX, RulesLedger, StoredReceiver, fingerprint};
 
 /// The time for which a resolved alert is kept although no receiver is known to need it. A message
 /// in which it was firing may not have been recorded yet.
@@ -77,6 +77,31 @@ impl Notification {
     }
 }
 
+impl StoredReceiver {
+    /// Returns the position in the queue from which an address needs notifications.
+    pub(super) fn position_of(&self, address: &str) -> u64 {
+        let own_position = self.address_positions.get(address).copied();
+        self.position.max(own_position.unwrap_or(0))
+    }
+
+    /// Removes the records of addresses that the settings no longer have, and moves `position` to
+    /// that of the slowest remaining address.
+    pub(super) fn forget_former_addresses(&mut self) {
+        let addresses = addresses_of(&self.settings);
+        let has_address = |key: &str| {
+            addresses
+                .iter()
+                .any(|address| group_name(key, address).is_some())
+        };
+        self.notified.retain(|key, _| has_address(key));
+        self.address_positions
+            .retain(|address, _| addresses.contains(&**address));
+
+        let positions = addresses.iter().map(|address| self.position_of(address));
+        self.position = positions.min().unwrap_or(self.position);
+    }
+}
+
 impl RulesLedger {
     /// Returns the queued notifications from `position` on.
     pub(super) fn queued_from(
@@ -122,6 +147,20 @@ impl RulesLedger {
         if let Some(receiver) = self.receivers.get_mut(receiver) {
             receiver.position = receiver.position.max(position.min(end));
             receiver.repeated_ms = repeated_ms.or(receiver.repeated_ms);
+        }
+    }
+
+    pub(super) fn advance_address_position(
+        &mut self,
+        receiver: &str,
+        address: String,
+        position: u64,
+    ) {
+        let end = self.queue_end();
+        if let Some(receiver) = self.receivers.get_mut(receiver) {
+            let position = receiver.position_of(&address).max(position.min(end));
+            receiver.address_positions.insert(address, position);
+            receiver.forget_former_addresses();
         }
     }
 

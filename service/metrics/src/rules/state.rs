@@ -16,7 +16,7 @@ use diwan_wire_hash::fnv1a;
 use serde::{Deserialize, Serialize};
 
 use super::file::RULES_MAX;
-use super::notification_log::{NotifiedGroup, SentGroup, addresses_of, group_name};
+use super::notification_log::{NotifiedGroup, SentGroup};
 
 /// The version of the log that adds silences, email, `prometheus.yml`, and notifications from the
 /// state of a group.
@@ -121,6 +121,9 @@ pub(super) struct StoredReceiver {
     /// The last message about each group that has firing alerts, by the key of the group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) notified: BTreeMap<String, NotifiedGroup>,
+    /// The positions that email addresses have reached in the queue. `position` is the lowest.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) address_positions: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -149,6 +152,12 @@ pub(super) enum Command {
         position: u64,
         repeated_ms: Option<i64>,
     },
+    /// Records that one email address of a receiver needs no notification before `position`.
+    DeliveredToAddress {
+        receiver: String,
+        address: String,
+        position: u64,
+    },
     /// Records that a receiver has the state of a group.
     Notified(SentGroup),
     /// Stores a silence. Its ID is the revision that this command creates.
@@ -167,7 +176,8 @@ impl Command {
     /// Returns whether a node that supports only version 1 could not decode the command.
     pub(super) fn needs_upgrade(&self) -> bool {
         match self {
-            Self::Notified(_)
+            Self::DeliveredToAddress { .. }
+            | Self::Notified(_)
             | Self::AddSilence { .. }
             | Self::DeleteSilence(_)
             | Self::PrometheusFile(_) => true,
@@ -185,6 +195,7 @@ impl Command {
             Self::Alerts(_)
                 | Self::Notify(_)
                 | Self::Delivered { .. }
+                | Self::DeliveredToAddress { .. }
                 | Self::Notified(_)
                 | Self::Tick
         )
@@ -323,6 +334,7 @@ impl RulesLedger {
                 position,
                 repeated_ms: None,
                 notified: BTreeMap::new(),
+                address_positions: BTreeMap::new(),
             });
 
         // The destination may be another one now, so it needs the firing alerts again.
@@ -333,13 +345,7 @@ impl RulesLedger {
                 group.time_ms = None;
             }
 
-            let addresses = addresses_of(&receiver.settings);
-            let has_address = |key: &str| {
-                addresses
-                    .iter()
-                    .any(|address| group_name(key, address).is_some())
-            };
-            receiver.notified.retain(|key, _| has_address(key));
+            receiver.forget_former_addresses();
         }
         Ok(())
     }
@@ -421,6 +427,13 @@ impl RulesLedger {
                 repeated_ms,
             } => {
                 self.advance_position(&receiver, position, repeated_ms);
+            }
+            Command::DeliveredToAddress {
+                receiver,
+                address,
+                position,
+            } => {
+                self.advance_address_position(&receiver, address, position);
             }
             Command::Notified(sent) => self.record_sent_group(sent),
             Command::Tick => {}

@@ -31,8 +31,6 @@ pub(in crate::rules) struct Update {
     /// The [`group_key`].
     pub(in crate::rules) group: String,
     pub(in crate::rules) address: String,
-    /// For the queue, the position after the last notification that the message covers.
-    queue_end: u64,
     /// The content of the message. It is empty if only the record has to change.
     pub(in crate::rules) notifications: Vec<Notification>,
     /// The command to submit once the message has been delivered.
@@ -49,15 +47,11 @@ pub(in crate::rules) struct GroupMemory {
     /// The alerts in the messages without a response. The receiver may have either state of them,
     /// so it needs the current one.
     unconfirmed: BTreeSet<u64>,
-    /// The position in the queue that this address has reached. The ledger has only the lowest
-    /// position of all addresses.
-    queue_position: u64,
 }
 
 impl GroupMemory {
     pub(in crate::rules) fn record_delivery(&mut self, update: &Update, now_ms: i64) {
         self.unconfirmed.clear();
-        self.queue_position = update.queue_end;
         if !update.notifications.is_empty() {
             self.sent_ms = Some(now_ms);
         }
@@ -89,7 +83,10 @@ impl Planner<'_> {
             return Vec::new();
         };
         let addresses = addresses_of(&self.receiver.settings);
-        let mut updates = self.plan_queue(stored, &addresses, memories);
+        let queue_updates = addresses
+            .iter()
+            .filter_map(|address| self.plan_queue(stored, address));
+        let mut updates = Vec::from_iter(queue_updates);
         // In version 1, a reminder would repeat an alert that is still in the queue.
         if !self.ledger.is_upgraded && !updates.is_empty() {
             return updates;
@@ -134,65 +131,43 @@ impl Planner<'_> {
         notifications.extract_if(.., is_expired).count() as u64
     }
 
-    /// Returns an update for each address that has not reached the end of the queue, and one that
-    /// records the position which all addresses have reached.
-    fn plan_queue(
-        &self,
-        stored: &StoredReceiver,
-        addresses: &BTreeSet<&str>,
-        memories: &BTreeMap<String, GroupMemory>,
-    ) -> Vec<Update> {
-        let record_position = |position| Command::Delivered {
-            receiver: self.receiver.name.clone(),
-            position,
-            repeated_ms: None,
-        };
-        let queue_end = self.ledger.queue_end();
-
-        let mut updates = Vec::new();
-        let mut lowest_position = queue_end;
-        for address in addresses {
-            let group = group_key(address, QUEUE_GROUP);
-            let reached = memories
-                .get(&group)
-                .map_or(0, |memory| memory.queue_position);
-            let position = stored.position.max(reached);
-            lowest_position = lowest_position.min(position);
-            if position >= queue_end {
-                continue;
-            }
-
-            let mut notifications = self.wanted_notifications_from(position);
-            updates.push(Update {
-                group,
-                address: (*address).to_owned(),
-                queue_end,
-                expired: self.remove_expired(&mut notifications),
-                notifications,
-                record: address.is_empty().then(|| record_position(queue_end)),
-            });
+    fn plan_queue(&self, stored: &StoredReceiver, address: &str) -> Option<Update> {
+        let queued = self.ledger.queued_from(stored.position_of(address));
+        if queued.len() == 0 {
+            return None;
         }
 
-        // The update of an empty address carries its own record.
-        if lowest_position > stored.position && !addresses.contains("") {
-            updates.push(Update {
-                group: QUEUE_GROUP.to_owned(),
-                record: Some(record_position(lowest_position)),
-                ..Update::default()
-            });
-        }
-        updates
-    }
-
-    fn wanted_notifications_from(&self, position: u64) -> Vec<Notification> {
         // After an upgrade, the changes that remain in the queue are covered by their groups.
         let is_wanted = |notification: &&Notification| {
             (notification.is_alarm() || !self.ledger.is_upgraded)
                 && self.receiver.accepts(notification)
                 && !self.is_silenced(&notification.alert)
         };
-        let queued = self.ledger.queued_from(position);
-        queued.filter(is_wanted).cloned().collect()
+        let mut notifications = Vec::from_iter(queued.filter(is_wanted).cloned());
+
+        let receiver = self.receiver.name.clone();
+        let position = self.ledger.queue_end();
+        let record = if address.is_empty() {
+            Command::Delivered {
+                receiver,
+                position,
+                repeated_ms: None,
+            }
+        } else {
+            Command::DeliveredToAddress {
+                receiver,
+                address: address.to_owned(),
+                position,
+            }
+        };
+
+        Some(Update {
+            group: group_key(address, QUEUE_GROUP),
+            address: address.to_owned(),
+            expired: self.remove_expired(&mut notifications),
+            notifications,
+            record: Some(record),
+        })
     }
 
     fn is_alertmanager(&self) -> bool {

@@ -404,10 +404,8 @@ fn each_email_address_gets_each_alarm_once() {
         let alarm = standalone_alert(Alarm::new(&[("alertname", name)], "failed"));
         cluster.apply(Command::Notify(alarm)).unwrap();
         assert_eq!(cluster.send_emails("bob"), [format!("ann +{name}")]);
+        cluster.fail_over();
     }
     assert_eq!(cluster.send_emails("nobody"), ["bob +X +Y"]);
-
-    // The next round records that all addresses have the alarms.
-    assert!(cluster.send_emails("nobody").is_empty());
     assert!(cluster.ledger.queue.is_empty());
 }
