@@ -132,8 +132,9 @@ def check_lookout(node: Node) -> None:
     eventually("the gauge", lambda: node.values("till_drawers", "app"), {"till": 7})
     eventually("three reports of sales", lambda: node.values("changes(till_sales_total[5m])").get("", 0) >= 2)
     # The client reports the count and the rate of each step of 2 s. The counter is the sum of all steps.
-    difference = node.values("till_sales_total - sum_over_time(till_sales_rate[5m]) * 2", "app")
-    expect("the difference between the counter and the sum of its steps", difference, {"till": 0})
+    # A report can arrive between the two selectors of the query. A wrong total would never correct itself.
+    difference = "till_sales_total - sum_over_time(till_sales_rate[5m]) * 2"
+    eventually("the difference between the counter and the sum of its steps", lambda: node.values(difference, "app"), {"till": 0})
     passed("SOFALookout's client")
 
 

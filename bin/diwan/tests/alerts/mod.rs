@@ -339,6 +339,7 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     server.wait_for_firing("p0 has 3 errors");
     mock.state().page = "errors{part=\"p0\"} 3\n".to_owned();
     mock.wait_for_message("/robot", "[RESOLVED:299] Errors");
+    mock.wait_for_message("/hook", "\"status\":\"resolved\"");
     server.wait_for_series("shop:errors", 1);
 
     server.cli_ok("metrics rules delete shop");
