@@ -93,7 +93,7 @@ async fn bad_targets_are_reported_and_do_not_affect_a_good_one() {
         ("down", "exceeds 16777216 bytes"),
         ("down", "line 2: expected a metric name"),
         ("up", ""),
-        ("down", "no response within 300ms"),
+        ("down", "no response within 5s"),
     ];
     for (index, (health, expected_error)) in expected.into_iter().enumerate() {
         let is_reported = |report: &Value| {
