@@ -43,7 +43,7 @@ fn extrapolated_change(window: Window<'_>, is_counter: bool) -> Option<f64> {
         change = resets.fold(change, |change, pair| change + pair[0].value);
     }
 
-    // Most counters of a service do not change in most windows, and the rest is mostly divisions.
+    // Most windows of most counters have no change, and then need none of the divisions below.
     if change == 0.0 {
         return Some(change);
     }

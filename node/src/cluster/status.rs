@@ -201,8 +201,8 @@ async fn examine_own_node(
     }
 }
 
-/// Returns a row for each group from its leader's report, and adds the voters to `members`. A group
-/// whose leader does not respond gets a row with the error and this node's list of voters.
+/// Returns a row for each group from its leader's report, and adds the voters to `members`. If a
+/// leader does not respond, its group's row has the error and this node's list of voters.
 async fn query_group_rows(
     node: &NodeHandle,
     members: &mut BTreeMap<String, MemberHealth>,

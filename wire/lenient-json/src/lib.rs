@@ -63,18 +63,18 @@ pub enum TokenKind {
     End,
 }
 
-/// A part of the text.
+/// A token with its position in the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token<'a> {
-    /// What the part is.
+    /// The kind of the token.
     pub kind: TokenKind,
-    /// The part itself.
+    /// The characters of the token.
     pub text: &'a str,
-    /// The position of the part, in bytes.
+    /// The position of the token, in bytes.
     pub offset: usize,
 }
 
-/// Splits a text into tokens. Every byte belongs to exactly one.
+/// Splits its input into tokens. Every byte belongs to exactly one token.
 #[derive(Clone, Debug)]
 pub struct Tokenizer<'a> {
     dialect: Dialect,

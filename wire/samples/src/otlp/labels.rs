@@ -78,8 +78,8 @@ fn cumulative_start_ns(metric: &Metric) -> Option<u64> {
     starts.filter(|start_ns| *start_ns > 0).min()
 }
 
-/// Returns the start of a sender's oldest cumulative point, if only that tells it from the other
-/// processes of its service. Two Micrometer registries, for example, have the same attributes.
+/// Returns the start of a sender's oldest cumulative point, if no attribute identifies its
+/// process. Two Micrometer registries, for example, have the same attributes.
 fn identifying_start_ns(
     resource_metrics: &ResourceMetrics,
     attributes: &[KeyValue],

@@ -338,7 +338,7 @@ impl Cluster {
 
     /// Sends the emails that are due, except those to `rejected_address`. Returns each as its
     /// address and its alerts, such as `ann +A -A`.
-    fn send_emails(&mut self, rejected_address: &str) -> Vec<String> {
+    fn send_emails(&mut self, rejected_address: Option<&str>) -> Vec<String> {
         let settings = self.ledger.receivers["ops"].settings.clone();
         let context = NotificationContext {
             mailer: Some(Arc::new(UnusedMailer)),
@@ -354,7 +354,7 @@ impl Cluster {
         let mut emails = Vec::new();
         for update in planner.due_updates(&mut self.memories) {
             if !update.notifications.is_empty() {
-                if update.address == rejected_address {
+                if rejected_address == Some(update.address.as_str()) {
                     continue;
                 }
                 let alerts = update.notifications.iter().map(|notification| {
@@ -380,16 +380,16 @@ fn a_rejected_email_address_does_not_affect_the_alerts_of_the_others() {
     cluster.put_email_receiver(&["ann", "bob"]);
 
     cluster.set_firing("A1", true);
-    assert_eq!(cluster.send_emails("bob"), ["ann +A"]);
+    assert_eq!(cluster.send_emails(Some("bob")), ["ann +A"]);
     cluster.fail_over();
-    assert!(cluster.send_emails("bob").is_empty());
+    assert!(cluster.send_emails(Some("bob")).is_empty());
 
     // The address that has missed the first alert does not get its resolution.
     cluster.set_firing("A1", false);
     cluster.set_firing("A2", true);
-    assert_eq!(cluster.send_emails("bob"), ["ann +A -A"]);
-    assert_eq!(cluster.send_emails("nobody"), ["bob +A"]);
-    assert!(cluster.send_emails("nobody").is_empty());
+    assert_eq!(cluster.send_emails(Some("bob")), ["ann +A -A"]);
+    assert_eq!(cluster.send_emails(None), ["bob +A"]);
+    assert!(cluster.send_emails(None).is_empty());
 
     cluster.put_email_receiver(&["bob"]);
     assert_eq!(cluster.ledger.receivers["ops"].notified.len(), 1);
@@ -403,9 +403,9 @@ fn each_email_address_gets_each_alarm_once() {
     for name in ["X", "Y"] {
         let alarm = standalone_alert(Alarm::new(&[("alertname", name)], "failed"));
         cluster.apply(Command::Notify(alarm)).unwrap();
-        assert_eq!(cluster.send_emails("bob"), [format!("ann +{name}")]);
+        assert_eq!(cluster.send_emails(Some("bob")), [format!("ann +{name}")]);
         cluster.fail_over();
     }
-    assert_eq!(cluster.send_emails("nobody"), ["bob +X +Y"]);
+    assert_eq!(cluster.send_emails(None), ["bob +X +Y"]);
     assert!(cluster.ledger.queue.is_empty());
 }
