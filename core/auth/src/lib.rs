@@ -49,7 +49,7 @@ pub use {
     error::{AuthError, rejected_logins, rejected_tokens},
     login::{ErrorResponder, Login, PasswordFile, json_rejection},
     named_roles::{InvalidPermission, NamedRole, Permission, matches_wildcard},
-    password::hash_password,
+    password::{hash_password, is_bcrypt_hash, verify_password},
     principal::{Denied, ItemKind, Items, Principal, Readable, Resource, Scope, Writable},
     queue_key::{InvalidRight, QueueKey, Right},
     registry_keys::{KeyFileError, RegistryKeys},

@@ -17,6 +17,8 @@ const CHECKS_MAX: usize = 4;
 const CHECKS_PER_USER_MAX: usize = 2;
 /// The response to a wrong password is delayed by this long.
 const FAILURE_DELAY: Duration = Duration::from_secs(1);
+/// Accepted costs of a bcrypt hash. Nacos uses 10, and a check with 14 takes about a second.
+const BCRYPT_COSTS: std::ops::RangeInclusive<u32> = 4..=14;
 
 /// Returns the Argon2id hash of a password in PHC format. It blocks for about 20 ms.
 ///
@@ -29,7 +31,19 @@ pub fn hash_password(password: &str) -> String {
         .to_string()
 }
 
-fn verify_password(hash: &str, password: &str) -> bool {
+/// Returns whether `hash` is a bcrypt hash that [`verify_password`] accepts. Users who were
+/// imported from Nacos have one until they change their password.
+pub fn is_bcrypt_hash(hash: &str) -> bool {
+    hash.parse::<bcrypt::HashParts>()
+        .is_ok_and(|parts| BCRYPT_COSTS.contains(&parts.get_cost()))
+}
+
+/// Checks a password against an Argon2id or bcrypt hash. It blocks for tens of milliseconds.
+pub fn verify_password(hash: &str, password: &str) -> bool {
+    if is_bcrypt_hash(hash) {
+        return bcrypt::verify(password, hash).unwrap_or(false);
+    }
+
     PasswordHash::new(hash).is_ok_and(|hash| {
         Argon2::default()
             .verify_password(password.as_bytes(), &hash)
@@ -107,6 +121,18 @@ mod tests {
         assert!(hash.starts_with("$argon2id$") && !hash.contains("secret"));
         assert!(verify_password(&hash, "secret") && !verify_password(&hash, "Secret"));
         assert!(!verify_password("", "") && !verify_password("none", "none"));
+    }
+
+    #[test]
+    fn a_bcrypt_hash_matches_only_its_password() {
+        // The hash of Nacos' default user: alibaba/nacos:distribution/conf/mysql-schema.sql in 2.3.2
+        let hash = "$2a$10$EuWPZHzz32dJN7jexM34MOeYirDdFAZm2kuWj7VEOJhhZkDrxfvUu";
+        assert!(verify_password(hash, "nacos") && !verify_password(hash, "Nacos"));
+        assert!(!verify_password(hash, hash));
+
+        for invalid in [&hash.replace("$10$", "$31$"), &hash[..59], "nacos", ""] {
+            assert!(!is_bcrypt_hash(invalid) && !verify_password(invalid, "nacos"));
+        }
     }
 
     #[test]
