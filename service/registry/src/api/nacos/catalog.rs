@@ -268,7 +268,7 @@ pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) 
     let name = NacosName::clone(&name).authorize_write(call.extension()?)?;
 
     hosts.retain(|host| {
-        host.ip == ip
+        super::data::bare_ip(&host.ip) == super::data::bare_ip(&ip)
             && host.port == port
             && cluster
                 .as_ref()

@@ -15,6 +15,9 @@ use crate::state::edit::{self, CLUSTER, DISABLED, Edit, EditTarget, Parameter, U
 const WEIGHT: &str = "nacos.weight";
 /// Parameter with an instance ID that the client has chosen.
 const ID: &str = "nacos.id";
+/// Flag of an IPv6 address that was registered in brackets. Nacos lists an address as it was
+/// registered, and Spring Cloud builds a URL from that text.
+const BRACKETS: &str = "nacos.brackets";
 /// The parameter that SOFARPC uses for the weight.
 const SOFA_WEIGHT: &str = "weight";
 /// Default weight of a SOFARPC provider. SOFARPC multiplies the provider's weight by the Nacos
@@ -60,10 +63,15 @@ pub(super) fn flag_parameter(name: &str, is_set: bool) -> (String, Parameter) {
     (name.to_owned(), state)
 }
 
+/// Returns an address without the brackets that may enclose it. Both spellings name one instance.
+pub(super) fn bare_ip(ip: &str) -> &str {
+    ip.trim_matches(['[', ']'])
+}
+
 /// Returns `host:port`, with brackets around an IPv6 address.
 pub(super) fn format_address(ip: &str, port: u16) -> String {
     if ip.contains(':') {
-        format!("[{}]:{port}", ip.trim_matches(['[', ']']))
+        format!("[{}]:{port}", bare_ip(ip))
     } else {
         format!("{ip}:{port}")
     }
@@ -111,7 +119,9 @@ impl NacosName {
         }
     }
 
-    fn default_id(&self, Endpoint { ip, port, cluster }: &Endpoint) -> String {
+    fn default_id(&self, instance: &Instance) -> String {
+        let Instance { ip, port, .. } = instance;
+        let cluster = self.cluster_or_default(&instance.cluster_name);
         format!("{ip}#{port}#{cluster}#{}", self.grouped_name())
     }
 
@@ -128,10 +138,11 @@ impl NacosName {
             self.weight_parameter(instance.weight, &instance.metadata),
             flag_parameter(DISABLED, !instance.enabled),
             flag_parameter(UNHEALTHY, !instance.healthy),
+            flag_parameter(BRACKETS, instance.ip.starts_with('[')),
         ]);
 
         let id = instance.instance_id.as_deref().unwrap_or_default();
-        let is_default_id = id == self.default_id(&endpoint);
+        let is_default_id = id == self.default_id(instance);
         let id = percent_encode_parameter(if is_default_id { "" } else { id });
         for (name, value) in [(CLUSTER, cluster), (ID, id)] {
             if !value.is_empty() {
@@ -149,7 +160,7 @@ impl NacosName {
         let (ip, port) = address.rsplit_once(':')?;
 
         let mut instance = Instance {
-            ip: ip.trim_matches(['[', ']']).to_owned(),
+            ip: bare_ip(ip).to_owned(),
             port: port.parse().ok()?,
             cluster_name: self.default_cluster().to_owned(),
             service_name: self.grouped_name(),
@@ -163,6 +174,7 @@ impl NacosName {
             match (name, value) {
                 (DISABLED, None) => instance.enabled = false,
                 (UNHEALTHY, None) => instance.healthy = false,
+                (BRACKETS, None) => instance.ip = format!("[{}]", bare_ip(ip)),
                 (CLUSTER, Some(cluster)) => {
                     instance.cluster_name = percent_decode_parameter(cluster)
                 }
@@ -195,7 +207,7 @@ impl NacosName {
         }
 
         if instance.instance_id.is_none() {
-            instance.instance_id = Some(self.default_id(&Endpoint::from_instance(self, &instance)));
+            instance.instance_id = Some(self.default_id(&instance));
         }
 
         Some(instance)
@@ -229,17 +241,18 @@ mod tests {
             port: u16,
             weight in 0.0..10.0_f64,
             metadata in prop::collection::btree_map(
-                ".+|nacos\\.(weight|disabled|cluster|id)",
+                ".+|nacos\\.(weight|disabled|cluster|id|brackets)",
                 prop::option::of(".*"),
                 0..4,
             ),
             id in ".+",
+            ip in r"::1|\[::1\]|127\.0\.0\.1",
             enabled: bool,
         ) {
             let name = NacosName::new("", "g", "orders");
             let instance = Instance {
                 instance_id: Some(id),
-                ip: "::1".into(),
+                ip,
                 port,
                 weight,
                 metadata,

@@ -7,6 +7,7 @@
 use diwan_wire_nacos::{Instance, Timeouts};
 use serde::{Deserialize, Serialize};
 
+use super::data::bare_ip;
 use super::error::{ApiError, INVALID_INSTANCE};
 use super::names::NacosName;
 use crate::state::RegistId;
@@ -64,14 +65,14 @@ pub(in crate::api) struct Endpoint {
 impl Endpoint {
     pub(super) fn from_instance(name: &NacosName, instance: &Instance) -> Self {
         Self {
-            ip: instance.ip.trim_matches(['[', ']']).to_owned(),
+            ip: bare_ip(&instance.ip).to_owned(),
             port: instance.port,
             cluster: name.cluster_or_default(&instance.cluster_name).to_owned(),
         }
     }
 
     pub(super) fn has_address_of(&self, instance: &Instance) -> bool {
-        self.ip == instance.ip && self.port == instance.port
+        self.ip == bare_ip(&instance.ip) && self.port == instance.port
     }
 
     /// Returns whether a listed instance is at this endpoint.

@@ -41,7 +41,10 @@ pub(in crate::api) async fn call_service_method(
     let (interface, unique_id) = name.sofa_interface().ok_or_else(not_sofa)?;
 
     let host = hosts.iter().find(|host| match &ip {
-        Some(ip) => host.ip == *ip && port.is_none_or(|port| port == host.port),
+        Some(ip) => {
+            data::bare_ip(&host.ip) == data::bare_ip(ip)
+                && port.is_none_or(|port| port == host.port)
+        }
         None => host.enabled && host.healthy,
     });
     let host = host.ok_or_else(|| {

@@ -101,7 +101,7 @@ fn read_status(group: &NacosName, instance: &Instance) -> Option<ProxyStatus> {
         id: instance.cluster_name.clone(),
         namespace: group.namespace_id().to_owned(),
         group: group.service.clone(),
-        ip: instance.ip.clone(),
+        ip: super::data::bare_ip(&instance.ip).to_owned(),
         ..status
     })
 }

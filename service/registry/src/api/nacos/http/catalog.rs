@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::call::{ApiVersion, HandlerResult, NamingCall, data_reply};
 use super::services::{ServiceDetails, not_in_catalog_error};
 use crate::api::RegistryHttp;
-use crate::api::nacos::data::format_address;
+use crate::api::nacos::data::{bare_ip, format_address};
 use crate::api::nacos::error::{ApiError, SERVER_ERROR};
 use crate::api::nacos::names::{self, NacosName};
 
@@ -243,7 +243,7 @@ impl RegistryHttp {
                     RegisteredInstance {
                         namespace: name.namespace_id().to_owned(),
                         service: name.service.clone(),
-                        host: host.ip,
+                        host: bare_ip(&host.ip).to_owned(),
                         port: host.port,
                         metadata: host
                             .metadata
