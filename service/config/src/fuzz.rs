@@ -3,7 +3,7 @@
 use diwan_wire_properties as properties;
 
 use crate::api::export_format;
-use crate::check_syntax;
+use crate::{check_syntax, find_warning};
 
 /// Runs every format validator and the reader of export files on `data`, and checks that a parsed
 /// properties file survives a round trip.
@@ -13,6 +13,7 @@ pub fn fuzz_values(data: &[u8]) {
         // Either result is acceptable. The validator must only not panic.
         let _ = check_syntax(kind, &text);
     }
+    let _ = find_warning("yaml", "a.properties", &text);
     let metadata = diwan_wire_zip::write(&[(".metadata.yml".to_owned(), data.to_vec())]);
     for file in [data, &metadata.unwrap_or_default()] {
         let _ = export_format::read_export(file, 1 << 20);

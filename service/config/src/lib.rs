@@ -17,4 +17,4 @@ pub mod fuzz;
 pub mod role;
 pub mod state;
 
-pub use format::{FormatError, check_syntax};
+pub use format::{FormatError, check_syntax, find_warning};

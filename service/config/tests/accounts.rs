@@ -267,5 +267,5 @@ async fn the_history_lists_a_deletion_with_the_deleted_value() {
         records.push([record["opType"].clone(), record["content"].clone()]);
     }
 
-    assert_eq!(records, [["I", "c"], ["D", "b"], ["U", "b"], ["I", "a"]]);
+    assert_eq!(records, [["I", "c"], ["D", "b"], ["U", "a"], ["I", "a"]]);
 }

@@ -36,6 +36,8 @@ async fn each_route_has_the_fields_of_its_version() {
         ("v2/console/health/readiness?", "/data", json!("ok")),
         ("v3/admin/core/state/liveness?", "/code", json!(0)),
         ("v1/cs/health?", "", json!("UP")),
+        ("actuator/health?", "", json!({ "status": "UP" })),
+        ("v1/cs/configs?show=writable", "", json!(true)),
         (
             "v1/console/server/state?",
             "/startup_mode",

@@ -40,6 +40,7 @@ impl TestLog {
 
     fn publish(&mut self, content: &str, gray: Option<(&str, Audience)>) -> CommandResult {
         self.apply(Command::Publish(Publish {
+            kept: Default::default(),
             key: test_key(),
             about: About {
                 description: format!("about {content}"),
@@ -82,6 +83,7 @@ fn compare_and_set_with_an_outdated_md5_is_rejected() {
         Command::Publish(Publish {
             key: test_key(),
             about: About::default(),
+            kept: Default::default(),
             expected_md5: Some(md5_of(expected)),
             gray: None,
             content: content.into(),
@@ -227,6 +229,7 @@ fn identical_values_are_stored_once_in_memory_and_in_snapshots() {
             let publish = Publish {
                 key: test_key(),
                 about: About::default(),
+                kept: Default::default(),
                 expected_md5: None,
                 gray: None,
                 content: value.into(),

@@ -34,6 +34,7 @@ impl Script for Publishers {
             _ => Command::Publish(Publish {
                 key,
                 about: About::default(),
+                kept: Default::default(),
                 expected_md5: None,
                 gray: None,
                 content: format!("value {}", self.published).into(),

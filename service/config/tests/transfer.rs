@@ -53,11 +53,15 @@ async fn an_import_with_invalid_entries_writes_nothing_and_reports_them() {
     let response = import_files(node, "/nacos/v1/cs/configs?import=true", &files).await;
     assert_eq!(response["code"], 100_003);
     let rejected = field_values(&response["data"]["failData"], "dataId");
-    assert_eq!(rejected, ["gbk", "b.json", "c d"]);
+    assert_eq!(rejected, ["gbk", "c d"]);
     assert_eq!(node.configuration.revision(), 0);
 
-    let response = import_files(node, "/nacos/v3/admin/cs/config/import", &files[..3]).await;
-    assert_eq!([&response["code"], &response["data"]["succCount"]], [0, 2]);
+    let response = import_files(node, "/nacos/v3/admin/cs/config/import", &files[..4]).await;
+    assert_eq!([&response["code"], &response["data"]["succCount"]], [0, 3]);
+    assert_eq!(
+        field_values(&response["data"]["warningData"], "dataId"),
+        ["b.json"]
+    );
     let skipped = field_values(&response["data"]["unrecognizedData"], "itemName");
     assert_eq!(skipped, [".DS_Store"]);
 }

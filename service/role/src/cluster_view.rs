@@ -31,6 +31,8 @@ pub type SettingsByNode = BTreeMap<String, BTreeMap<String, String>>;
 pub struct ClusterView {
     availability: Mutex<BTreeMap<String, watch::Sender<Availability>>>,
     settings: Mutex<SettingsByNode>,
+    /// The minimum retention time of the archive of each log that has one.
+    archive_keep_ms_min: Mutex<BTreeMap<String, u64>>,
 }
 
 impl ClusterView {
@@ -66,9 +68,17 @@ impl ClusterView {
         members.iter().map(value_on).collect()
     }
 
+    /// Makes the archive of `log` keep its records for at least `keep_ms`.
+    pub fn set_archive_keep_min(&self, log: &str, keep_ms: u64) {
+        self.archive_keep_ms_min
+            .lock()
+            .insert(log.to_owned(), keep_ms);
+    }
+
     /// Returns the largest limits that this node or a member has reported. Nothing expires before
     /// the first report.
-    pub(crate) fn archive_retention(&self) -> Retention {
+    pub(crate) fn archive_retention(&self, log: &str) -> Retention {
+        let keep_ms_min = self.archive_keep_ms_min.lock().get(log).copied();
         let settings = self.settings.lock();
         let largest = |key: &str| {
             let values = settings
@@ -77,8 +87,9 @@ impl ClusterView {
             values.max().unwrap_or(u64::MAX)
         };
 
+        let keep_ms = largest("archive.keep_hours").saturating_mul(3_600_000);
         Retention {
-            keep_ms: largest("archive.keep_hours").saturating_mul(3_600_000),
+            keep_ms: keep_ms.max(keep_ms_min.unwrap_or(0)),
             entries_max: largest("archive.entries_max"),
         }
     }
@@ -91,7 +102,7 @@ mod tests {
     #[test]
     fn archive_retention_is_the_maximum_over_all_members() {
         let view = ClusterView::default();
-        assert_eq!(view.archive_retention().keep_ms, u64::MAX);
+        assert_eq!(view.archive_retention("tx").keep_ms, u64::MAX);
 
         let settings = serde_json::json!({
             "a": { "archive.keep_hours": "10", "archive.entries_max": "9" },
@@ -104,6 +115,13 @@ mod tests {
             keep_ms: 36_000_000,
             entries_max: 100,
         };
-        assert_eq!(view.archive_retention(), expected);
+        assert_eq!(view.archive_retention("tx"), expected);
+
+        // A log's own minimum applies only if it is longer, and only to that log.
+        for (keep_ms_min, keep_ms) in [(1, 36_000_000), (99_000_000, 99_000_000)] {
+            view.set_archive_keep_min("config", keep_ms_min);
+            assert_eq!(view.archive_retention("config").keep_ms, keep_ms);
+            assert_eq!(view.archive_retention("tx"), expected);
+        }
     }
 }

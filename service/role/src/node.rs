@@ -37,10 +37,11 @@ impl Storage {
     /// Creates the archive of a log's finished objects.
     pub fn archive(&self, log: &str) -> Result<Archive, RoleError> {
         let view = self.view.clone();
+        let name = log.to_owned();
         let archive = Archive::with_options(diwan_storage_archive::Options {
             path: self.data.join("archive").join(format!("{log}.redb")),
             marker: Some(self.data.join(format!(".archive-{log}.created"))),
-            retention: Box::new(move || view.archive_retention()),
+            retention: Box::new(move || view.archive_retention(&name)),
         });
         let archive = archive.map_err(RoleError::io("cannot start an archive's thread"))?;
         let mut archives = self.archives.lock();

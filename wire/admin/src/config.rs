@@ -1,8 +1,16 @@
 //! Configuration items, below `/config/v1/items`.
 
+mod import;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+
+pub use import::{
+    AccountImport, AccountImportReport, ConfigImport, ConfigImportQuery, ConfigImportReport,
+    ImportOutcome, ImportedGray, ImportedItem, ImportedNamespace, ImportedPermission,
+    ImportedRelease, ImportedRole, ImportedUser,
+};
 
 /// The metadata of a release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +30,7 @@ pub struct ReleaseMetadata {
 }
 
 /// The clients that receive a gray release.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Audience {
@@ -105,12 +113,37 @@ pub struct ConfigItemList {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PublishRequest {
     pub content: String,
-    #[serde(flatten)]
-    pub about: ReleaseMetadata,
+    /// The format of the content, such as `yaml`.
+    #[serde(default, rename = "type")]
+    pub kind: String,
+    /// Comma-separated tags. If omitted, the item keeps its tags.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<String>,
+    /// If omitted, the item keeps its description.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
+    /// If omitted, the item keeps its application.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub application: Option<String>,
+    /// The key with which a Nacos client has encrypted the content.
+    #[serde(default)]
+    pub encrypted_data_key: String,
+    #[serde(default)]
+    pub author: String,
     /// Publishes only if the current content has this MD5.
     pub expected_md5: Option<String>,
     /// Clients that receive the release. If set, the release is a gray release.
     pub audience: Option<Audience>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct PublishResponse {
+    pub revision: u64,
+    /// The reason why an application may fail to load the published content.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<SyntaxProblem>,
 }
 
 /// The parameters of `rollback`, `rollout`, `promote` and `halt`.
@@ -232,6 +265,9 @@ pub struct CheckSyntax {
     #[serde(rename = "type")]
     pub kind: String,
     pub content: String,
+    /// The item's data ID. Spring selects the parser by its extension.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_id: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -240,6 +276,10 @@ pub struct CheckSyntax {
 pub struct SyntaxCheck {
     /// The first syntax error. Null if the content is valid or its format has no check.
     pub error: Option<SyntaxProblem>,
+    /// A problem that does not prevent a publish, but on which Spring fails, such as a duplicate
+    /// key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<SyntaxProblem>,
 }
 
 /// A syntax error. Lines and columns are numbered from 1.

@@ -87,7 +87,7 @@ pub enum TransferStatus {
     Same,
     /// The target has other content.
     Conflict,
-    /// The name or the content is invalid.
+    /// The name, the size or the encoding is invalid.
     Invalid,
 }
 
@@ -101,6 +101,9 @@ pub struct TransferEntry {
     pub written: bool,
     /// The reason why the entry is invalid.
     pub error: Option<String>,
+    /// The reason why an application may fail to load the content, which is copied nevertheless.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The result of an import or a clone.

@@ -52,7 +52,12 @@ impl Parameters {
 
     /// Returns a parameter's value, or an empty string if it is absent.
     pub fn get(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", String::as_str)
+        self.find(name).unwrap_or_default()
+    }
+
+    /// Returns a parameter's value, or `None` if it is absent.
+    pub fn find(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
     }
 
     /// Returns the first non-empty parameter among `names`, because API versions use different

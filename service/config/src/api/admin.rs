@@ -1,5 +1,7 @@
 //! The admin API for configuration items.
 
+mod import;
+mod import_accounts;
 mod listeners;
 mod namespaces;
 mod releases;
@@ -10,7 +12,7 @@ use axum::{Json, Router};
 use diwan_core_auth::Principal;
 use diwan_wire_admin::config::{
     self as api, CheckSyntax, ConfigItem, ConfigItemList, GrayRelease, ItemQuery, PublishRequest,
-    ReleaseAction, ReleaseMetadata, SyntaxCheck, SyntaxProblem,
+    PublishResponse, ReleaseAction, ReleaseMetadata, SyntaxCheck, SyntaxProblem,
 };
 use diwan_wire_admin::routes::config as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
@@ -18,8 +20,11 @@ use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision, SortOrd
 
 use super::namespaces::is_description;
 use super::users::stored_namespace;
-use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration};
-use crate::state::{About, Audience, Command, Item, Key, KeyError, Publish, Rejection, Release};
+use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration, FormatCheck};
+use crate::format::{FormatError, find_warning};
+use crate::state::{
+    About, Audience, Command, Item, KeptMetadata, Key, KeyError, Publish, Rejection, Release,
+};
 
 /// Name of the gray release that `diwan config rollout` creates.
 const ROLLOUT_GRAY_NAME: &str = "rollout";
@@ -56,6 +61,8 @@ impl Configuration {
             .bind(routes::REMOVE_NAMESPACE, namespaces::remove_namespace)
             .bind(routes::CLONE_ITEMS, transfer::clone_items)
             .bind(routes::IMPORT_ITEMS, transfer::import_items)
+            .bind(routes::IMPORT_CONFIGS, import::import_configs)
+            .bind(routes::IMPORT_ACCOUNTS, import_accounts::import_accounts)
             .bind(routes::EXPORT_ITEMS, transfer::export_items)
             .into_router()
             .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
@@ -315,22 +322,37 @@ async fn list_items(configuration: Configuration, call: ApiRequest) -> Reply<Con
         .map_err(ApiError::internal)
 }
 
+fn describe_problem(error: FormatError) -> SyntaxProblem {
+    SyntaxProblem {
+        line: error.line,
+        column: error.column,
+        message: error.why,
+    }
+}
+
 async fn check_syntax(_: Configuration, call: ApiRequest) -> Reply<SyntaxCheck> {
-    let CheckSyntax { kind, content } = call.json()?;
+    let CheckSyntax {
+        kind,
+        content,
+        data_id,
+    } = call.json()?;
     if content.len() > super::CONTENT_BYTES_MAX {
         return Err(ChangeError::TooLarge.into());
     }
 
-    let result = tokio::task::spawn_blocking(move || crate::check_syntax(&kind, &content)).await;
-    let error = result
-        .map_err(ApiError::internal)?
-        .err()
-        .map(|error| SyntaxProblem {
-            line: error.line,
-            column: error.column,
-            message: error.why,
-        });
-    Ok(Json(SyntaxCheck { error }))
+    let check = move || match crate::check_syntax(&kind, &content) {
+        Err(error) => SyntaxCheck {
+            error: Some(describe_problem(error)),
+            warning: None,
+        },
+        Ok(()) => SyntaxCheck {
+            error: None,
+            warning: find_warning(&kind, &data_id.unwrap_or_default(), &content)
+                .map(describe_problem),
+        },
+    };
+    let result = tokio::task::spawn_blocking(check).await;
+    Ok(Json(result.map_err(ApiError::internal)?))
 }
 
 async fn read_item(configuration: Configuration, call: ApiRequest) -> Reply<ConfigItem> {
@@ -345,21 +367,38 @@ async fn read_item(configuration: Configuration, call: ApiRequest) -> Reply<Conf
     Ok(Json(describe_item(&key, &item, true)))
 }
 
-async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
-    let mut request: PublishRequest = call.json()?;
-    request.about.author = resolve_author(&call, request.about.author)?;
+async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<PublishResponse> {
+    let request: PublishRequest = call.json()?;
     let audience = request.audience.map(parse_audience).transpose()?;
 
     let publish = Publish {
         key: key_from_path(&call)?,
-        about: request.about.into(),
+        kept: KeptMetadata {
+            tags: request.tags.is_none(),
+            description: request.description.is_none(),
+            application: request.application.is_none(),
+        },
+        about: About {
+            kind: request.kind,
+            tags: request.tags.unwrap_or_default(),
+            description: request.description.unwrap_or_default(),
+            application: request.application.unwrap_or_default(),
+            encrypted_data_key: request.encrypted_data_key,
+            author: resolve_author(&call, request.author)?,
+        },
         expected_md5: request.expected_md5,
         gray: audience.map(|audience| (ROLLOUT_GRAY_NAME.to_owned(), audience)),
         content: request.content.into(),
     };
-    configuration
-        .apply_for_caller(&call, Command::Publish(publish))
-        .await
+
+    let revision = configuration
+        .apply_change(call.extension()?, Command::Publish(publish.clone()))
+        .await?;
+    let warning = configuration.format_warning(&publish.key, &publish.about, &publish.content);
+    Ok(Json(PublishResponse {
+        revision,
+        warning: warning.map(describe_problem),
+    }))
 }
 
 async fn remove_item(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
@@ -404,5 +443,9 @@ async fn run_release_action(configuration: Configuration, call: ApiRequest) -> R
         }
     };
 
-    configuration.apply_for_caller(&call, command).await
+    // None of these commands has new content.
+    let revision = configuration
+        .apply_with_check(call.extension()?, command, FormatCheck::Skip)
+        .await?;
+    Ok(Json(Revision { revision }))
 }

@@ -6,18 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use diwan_wire_admin::config::{ConfigItem, PublishRequest, ReleaseMetadata};
+use diwan_wire_admin::config::{ConfigItem, ReleaseMetadata};
 use diwan_wire_zip::{self as zip, ZipError};
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::Value;
 
-use super::{CONTENT_BYTES_MAX, ChangeError};
-use crate::state::Key;
-
 /// Name of the metadata file in the current Nacos export format.
-const METADATA_FILE: &str = ".metadata.yml";
+pub const METADATA_FILE: &str = ".metadata.yml";
 /// Name of the metadata file in the older Nacos export format. It lists only application names.
-const OLD_METADATA_FILE: &str = ".meta.yml";
+pub const OLD_METADATA_FILE: &str = ".meta.yml";
 /// Maximum decompressed size of one zip entry, in bytes. It exceeds the maximum size of a
 /// configuration.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
@@ -61,49 +58,6 @@ pub struct ExportEntry {
     pub about: ReleaseMetadata,
 }
 
-impl ExportEntry {
-    /// Returns the admin API's request that publishes this entry.
-    pub fn publish_request(&self, expected_md5: Option<&str>) -> PublishRequest {
-        PublishRequest {
-            content: self.content.clone(),
-            about: self.about.clone(),
-            expected_md5: expected_md5.map(str::to_owned),
-            audience: None,
-        }
-    }
-}
-
-impl Export {
-    /// Describes each entry that a node would reject in `namespace`. `is_accepted` is called for an
-    /// entry that fails the format check, because a node can turn that check off.
-    pub fn describe_rejected_entries(
-        &self,
-        namespace: &str,
-        is_accepted: impl Fn(&ExportEntry) -> bool,
-    ) -> Vec<String> {
-        let unreadable = self.not_utf8.iter();
-        let unreadable = unreadable.map(|(group, id)| format!("{group}/{id}: {NOT_UTF8}"));
-
-        let invalid = self.entries.iter().filter_map(|entry| {
-            let reason = if let Err(error) = Key::new(namespace, &entry.group, &entry.data_id) {
-                error.to_string()
-            } else if entry.content.len() > CONTENT_BYTES_MAX {
-                ChangeError::TooLarge.to_string()
-            } else {
-                let error = crate::check_syntax(&entry.about.kind, &entry.content).err();
-                ChangeError::Form(error.filter(|_| !is_accepted(entry))?).to_string()
-            };
-            Some(format!("{}/{}: {reason}", entry.group, entry.data_id))
-        });
-
-        let mut problems = Vec::from_iter(unreadable.chain(invalid));
-        if problems.is_empty() && self.entries.is_empty() && !self.skipped.is_empty() {
-            problems.push("no file is named GROUP/DATA-ID".to_owned());
-        }
-        problems
-    }
-}
-
 /// Returns the size of a file's entries after decompression, which must not exceed `bytes_max`.
 pub fn unpacked_size(file: &[u8], bytes_max: usize) -> Result<usize, ImportError> {
     let size = zip::list_entries(file)?
@@ -117,7 +71,7 @@ pub fn unpacked_size(file: &[u8], bytes_max: usize) -> Result<usize, ImportError
 }
 
 /// Returns whether an operating system has added this file to the archive.
-fn is_system_file(name: &str) -> bool {
+pub fn is_system_file(name: &str) -> bool {
     let file = name.rsplit('/').next().unwrap_or(name);
     name.starts_with("__MACOSX/")
         || file.starts_with("._")
@@ -168,13 +122,10 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
             .map_err(|_| ImportError::Metadata(format!("{name} is not UTF-8"))),
     };
 
-    // Nacos has two metadata formats. The old one has only lines of `name=application`.
-    let mut metadata_by_key = parse_metadata(&take_metadata_file(METADATA_FILE)?)?;
-    let old_metadata = take_metadata_file(OLD_METADATA_FILE)?;
-    let old_metadata = old_metadata.lines().take(ENTRIES_MAX);
-    let application_by_old_name: BTreeMap<_, _> = old_metadata
-        .filter_map(|line| line.split_once('='))
-        .collect();
+    let mut metadata = ExportMetadata::parse(
+        &take_metadata_file(METADATA_FILE)?,
+        &take_metadata_file(OLD_METADATA_FILE)?,
+    )?;
 
     // Every remaining file must be named `group/dataId`.
     for (name, entry) in files {
@@ -185,11 +136,52 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
         };
 
         let key = (group.to_owned(), data_id.to_owned());
-        let mut about = metadata_by_key.remove(&key).unwrap_or_default();
+        let about = metadata.take(group, data_id);
         let Ok(content) = String::from_utf8(entry.content(ENTRY_BYTES_MAX)?) else {
             export.not_utf8.push(key);
             continue;
         };
+
+        export.entries.push(ExportEntry {
+            group: key.0,
+            data_id: key.1,
+            content,
+            about,
+        });
+    }
+
+    export.skipped.extend(metadata.describe_unused());
+    Ok(export)
+}
+
+/// The contents of the metadata files of an export.
+pub struct ExportMetadata {
+    by_key: BTreeMap<(String, String), ReleaseMetadata>,
+    /// The old format has only lines of `name=application`.
+    application_by_old_name: BTreeMap<String, String>,
+}
+
+impl ExportMetadata {
+    /// Parses [`METADATA_FILE`] and [`OLD_METADATA_FILE`]. A missing file is an empty string.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the first file is malformed.
+    pub fn parse(text: &str, old_text: &str) -> Result<Self, ImportError> {
+        let lines = old_text.lines().take(ENTRIES_MAX);
+        let pairs = lines.filter_map(|line| line.split_once('='));
+        Ok(Self {
+            by_key: parse_metadata(text)?,
+            application_by_old_name: pairs
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect(),
+        })
+    }
+
+    /// Removes and returns the metadata of a configuration.
+    pub fn take(&mut self, group: &str, data_id: &str) -> ReleaseMetadata {
+        let key = (group.to_owned(), data_id.to_owned());
+        let mut about = self.by_key.remove(&key).unwrap_or_default();
 
         // The old metadata writes the data ID's last dot as `~`. The extension is also the default
         // format.
@@ -200,24 +192,17 @@ pub fn read_export(file: &[u8], bytes_max: usize) -> Result<Export, ImportError>
         if about.kind.is_empty() {
             extension.clone_into(&mut about.kind);
         }
-        if let Some(application) = application_by_old_name.get(&*old_name) {
-            (*application).clone_into(&mut about.application);
+        if let Some(application) = self.application_by_old_name.remove(&old_name) {
+            about.application = application;
         }
-
-        export.entries.push(ExportEntry {
-            group: key.0,
-            data_id: key.1,
-            content,
-            about,
-        });
+        about
     }
 
-    // Report metadata entries that have no file.
-    let without_file = metadata_by_key.into_keys();
-    let without_file =
-        without_file.map(|(group, id)| format!("{group}/{id} (only in {METADATA_FILE})"));
-    export.skipped.extend(without_file);
-    Ok(export)
+    /// Describes the entries that no file has taken.
+    pub fn describe_unused(self) -> impl Iterator<Item = String> {
+        let keys = self.by_key.into_keys();
+        keys.map(|(group, id)| format!("{group}/{id} (only in {METADATA_FILE})"))
+    }
 }
 
 /// Parses the metadata file, which has a list of flat maps under the key `metadata`. Returns each

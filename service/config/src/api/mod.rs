@@ -36,7 +36,7 @@ use members::MemberCache;
 use message_cache::MessageCache;
 use pacer::NotificationPacer;
 use polling_clients::PollingClients;
-use store::ConfigStore;
+use store::{ConfigStore, FormatCheck};
 use tokio::sync::watch as signal;
 
 pub use apollo::apollo_router;

@@ -17,8 +17,8 @@ use tonic::Status;
 
 use super::grpc::{Connection, Session};
 use super::login::forbidden_failure;
-use super::{ChangeError, ClientValue, Configuration, Labels, SharedConfiguration};
-use crate::state::{About, Audience, Client, Command, Key, Publish, Rejection};
+use super::{ChangeError, ClientValue, Configuration, FormatCheck, Labels, SharedConfiguration};
+use crate::state::{About, Audience, Client, Command, KeptMetadata, Key, Publish, Rejection};
 
 /// Maximum number of configurations that one connection may watch. The Nacos Java client watches up
 /// to 3,000 per connection and opens another connection for more.
@@ -115,28 +115,49 @@ pub(super) fn describe_change(request: &Request) -> Option<String> {
     }
 }
 
-/// Builds a release's metadata from request parameters, accepting the parameter names of all Nacos
-/// API versions.
-pub(super) fn release_metadata(
-    parameter: impl Fn(&str) -> String,
+/// Returns the author of a publish: the user that the request names, or else the caller.
+pub(super) fn release_author<'a>(
+    parameter: impl Fn(&str) -> Option<&'a str>,
     caller: &Principal,
     client: &Client,
-) -> About {
-    let either = |v1_name, v2_name| match parameter(v1_name) {
-        value if value.is_empty() => parameter(v2_name),
-        value => value,
+) -> String {
+    let named = ["src_user", "srcUser"]
+        .into_iter()
+        .filter_map(parameter)
+        .find(|user| !user.is_empty());
+    named.or(caller.name()).unwrap_or(&client.ip).to_owned()
+}
+
+/// Builds a release's metadata from request parameters, accepting the parameter names of all Nacos
+/// API versions. As in Nacos, absent tags and an absent application stay unchanged, and empty ones
+/// are erased.
+///
+/// Source: alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/service/repository/extrnal/ExternalConfigInfoPersistServiceImpl.java
+pub(super) fn release_metadata<'a>(
+    parameter: impl Fn(&str) -> Option<&'a str>,
+    caller: &Principal,
+    client: &Client,
+) -> (About, KeptMetadata) {
+    let text = |name| parameter(name).unwrap_or_default().to_owned();
+    let tags = match parameter("config_tags") {
+        tags @ (None | Some("")) => parameter("configTags").or(tags),
+        tags => tags,
     };
-    About {
-        kind: parameter("type"),
-        tags: either("config_tags", "configTags"),
-        description: parameter("desc"),
-        application: parameter("appName"),
-        encrypted_data_key: parameter("encryptedDataKey"),
-        author: match either("src_user", "srcUser") {
-            user if user.is_empty() => caller.name().unwrap_or(&client.ip).to_owned(),
-            user => user,
-        },
-    }
+
+    let about = About {
+        kind: text("type"),
+        tags: tags.unwrap_or_default().to_owned(),
+        description: text("desc"),
+        application: text("appName"),
+        encrypted_data_key: text("encryptedDataKey"),
+        author: release_author(&parameter, caller, client),
+    };
+    let kept = KeptMetadata {
+        tags: tags.is_none(),
+        description: false,
+        application: parameter("appName").is_none(),
+    };
+    (about, kept)
 }
 
 /// Returns the session's client identity, with the request's tag added as a label if there is one.
@@ -263,41 +284,46 @@ pub(super) async fn publish_config(
     session: &Session,
     request: ConfigPublish,
 ) -> Result<Payload, Failure> {
-    let parameter = |name: &str| {
-        request
-            .addition_map
-            .get(name)
-            .cloned()
-            .flatten()
-            .unwrap_or_default()
-    };
+    let parameter = |name: &str| request.addition_map.get(name)?.as_deref();
+    let (about, kept) = release_metadata(parameter, caller, &session.client);
+    let [beta_ips, tag] = ["betaIps", "tag"].map(|name| parameter(name).unwrap_or_default());
 
     let publish = Publish {
         key: parse_key(&request.tenant, &request.group, &request.data_id)?,
-        about: release_metadata(parameter, caller, &session.client),
+        about,
+        kept,
         expected_md5: request.cas_md5.clone().filter(|md5| !md5.is_empty()),
-        gray: parse_gray_release(&parameter("betaIps"), &parameter("tag"))?,
+        gray: parse_gray_release(beta_ips, tag)?,
         content: request.content.as_str().into(),
     };
 
-    publish_or_create(configuration, caller, publish).await?;
+    publish_or_create(configuration, caller, publish, FormatCheck::Reject).await?;
     Ok(response_payload("ConfigPublishResponse", Ok(())))
 }
 
-/// Publishes for a Nacos client, and logs a rejection, because the Java client reports only `false`.
+/// Publishes for a Nacos client. It logs a rejection or a warning about the format, because the
+/// Java client reports only `true` or `false`.
 pub(super) async fn publish_or_create(
     configuration: &Configuration,
     caller: &Principal,
     publish: Publish,
+    format_check: FormatCheck,
 ) -> Result<(), Failure> {
-    let key = publish.key.clone();
-    let author = publish.about.author.clone();
+    let key = &publish.key;
+    let author = &publish.about.author;
     let result = if publish.content.trim().is_empty() {
         Err(Failure::new(Code::BadParameter, "content is blank"))
     } else {
-        let result = compare_and_set(configuration, caller, publish).await;
+        let result = compare_and_set(configuration, caller, &publish, format_check).await;
         result.map(drop).map_err(Failure::from)
     };
+
+    if result.is_ok()
+        && let Some(warning) = configuration.format_warning(key, &publish.about, &publish.content)
+        && configuration.rejection_log.try_log_line()
+    {
+        tracing::warn!(%key, author, "published content that applications may fail to load: {warning}");
+    }
 
     if let Err(Failure { code, message }) = &result
         && configuration.rejection_log.try_log_line()
@@ -320,20 +346,19 @@ pub(super) async fn publish_or_create(
 async fn compare_and_set(
     configuration: &Configuration,
     caller: &Principal,
-    publish: Publish,
+    publish: &Publish,
+    format_check: FormatCheck,
 ) -> Result<u64, ChangeError> {
-    match configuration
-        .apply_change(caller, Command::Publish(publish.clone()))
-        .await
-    {
+    let apply =
+        |publish| configuration.apply_with_check(caller, Command::Publish(publish), format_check);
+
+    match apply(publish.clone()).await {
         Err(ChangeError::Refused(Rejection::Changed(current))) if current.is_empty() => {
             let create = Publish {
                 expected_md5: Some(current),
-                ..publish
+                ..publish.clone()
             };
-            configuration
-                .apply_change(caller, Command::Publish(create))
-                .await
+            apply(create).await
         }
         result => result,
     }

@@ -6,7 +6,7 @@ use diwan_core_auth::Principal;
 use serde::{Deserialize, Serialize};
 
 use super::Configuration;
-use crate::state::{About, Command, Key, Publish};
+use crate::state::{About, Command, KeptMetadata, Key, Publish};
 
 /// Group of `public` that stores the name and description of each explicitly created namespace, as
 /// one configuration per namespace.
@@ -36,6 +36,7 @@ pub(super) fn publish_json_command(
             kind: "json".to_owned(),
             ..About::default()
         },
+        kept: KeptMetadata::default(),
         expected_md5,
         gray: None,
         content: serde_json::to_string(value).unwrap_or_default().into(),

@@ -17,9 +17,10 @@ use tokio::time::{Instant, timeout_at};
 use tracing::Level;
 
 use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
-use crate::format::check_syntax;
+use crate::format::{FormatError, check_syntax, find_warning};
 use crate::state::{
-    Client, Command, Configs, Item, Key, Publish, RELEASES_KEPT, Rejection, Release,
+    About, Client, Command, CommandResult, Configs, Item, Key, Publish, RELEASES_KEPT, Rejection,
+    Release,
 };
 
 /// Maximum time that a change waits for a leader. The same timeout then applies to waiting for this
@@ -27,6 +28,37 @@ use crate::state::{
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of configurations that a scan copies each time it takes the state lock.
 const SCAN_CHUNK: usize = 256;
+/// Maximum size of an import of one configuration, or of several commands in one log entry.
+pub(super) const ENTRY_BYTES_MAX: usize = 6 << 20;
+
+/// The handling of content that is invalid in its declared format.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FormatCheck {
+    Reject,
+    /// The content is stored, because Nacos or this cluster already holds it.
+    Skip,
+}
+
+/// A command that its caller may issue and whose content is valid.
+pub(super) struct CheckedCommand(Command);
+
+impl CheckedCommand {
+    /// Returns an upper bound of the command's size in the log.
+    pub(super) fn size_bytes(&self) -> usize {
+        let content_bytes = match &self.0 {
+            Command::Publish(publish) => publish.content.len(),
+            Command::Import(import) => {
+                let sizes = import
+                    .releases
+                    .iter()
+                    .map(|release| release.content.len() + 8);
+                sizes.sum()
+            }
+            _ => 0,
+        };
+        content_bytes + 16 + serde_json::to_vec(&self.0).map_or(0, |json| json.len())
+    }
+}
 
 #[derive(Clone)]
 pub(super) struct ConfigStore(Host<Configs>);
@@ -37,20 +69,33 @@ impl ConfigStore {
     }
 
     async fn commit(&self, command: Command) -> Result<u64, ChangeError> {
+        if matches!(command, Command::Import(_)) {
+            self.require_upgrade(Configs::supports_imports).await?;
+        }
         if let Command::Users(change) = &command
             && change.needs_upgrade()
-            && !self.users().is_upgraded()
         {
-            // The state machine learns the log's version only when it applies a command, so submit
-            // a no-op.
-            self.submit(Command::Tick).await?;
-            let is_upgraded = |configs: &Configs| configs.users().is_upgraded();
-            if !self.0.read_barrier(CHANGE_TIMEOUT).await || !is_upgraded(&self.0.state().lock()) {
-                return Err(ChangeError::NotUpgraded);
-            }
+            self.require_upgrade(|configs| configs.users().is_upgraded())
+                .await?;
         }
 
         self.submit(command).await
+    }
+
+    /// Fails unless the log has a version for which `is_supported` is true.
+    async fn require_upgrade(&self, is_supported: fn(&Configs) -> bool) -> Result<(), ChangeError> {
+        if is_supported(&self.0.state().lock()) {
+            return Ok(());
+        }
+
+        // The state machine learns the log's version only when it applies a command, so submit a
+        // no-op.
+        self.submit(Command::Tick).await?;
+        if self.0.read_barrier(CHANGE_TIMEOUT).await && is_supported(&self.0.state().lock()) {
+            Ok(())
+        } else {
+            Err(ChangeError::NotUpgraded)
+        }
     }
 
     async fn submit(&self, command: Command) -> Result<u64, ChangeError> {
@@ -104,6 +149,7 @@ impl UserStore for ConfigStore {
 fn describe_change(command: &Command) -> Option<(&'static str, Key)> {
     let (change, key) = match command {
         Command::Publish(publish) => ("publish", &publish.key),
+        Command::Import(import) => ("import", &import.key),
         Command::Remove { key, .. } => ("remove", key),
         Command::Rollback { key, .. } => ("rollback", key),
         Command::Widen { key, .. } => ("rollout", key),
@@ -122,10 +168,92 @@ impl Configuration {
         caller: &Principal,
         command: Command,
     ) -> Result<u64, ChangeError> {
-        let command = caller.write(command)?.into_inner();
-        if let Command::Publish(publish) = &command {
-            self.validate_content(publish)?;
+        self.apply_with_check(caller, command, FormatCheck::Reject)
+            .await
+    }
+
+    /// Decides whether `caller` may issue a command, and completes it. Every change and every dry
+    /// run passes through this function.
+    pub(super) fn check_change(
+        &self,
+        caller: &Principal,
+        command: Command,
+        format_check: FormatCheck,
+    ) -> Result<CheckedCommand, ChangeError> {
+        let mut command = caller.write(command)?.into_inner();
+
+        match &mut command {
+            Command::Publish(publish) => {
+                let item = self.store.0.state().lock().item(&publish.key).cloned();
+                let previous = item.as_ref().and_then(|item| item.metadata_source(publish));
+                publish.kept.copy_fields(previous, &mut publish.about);
+
+                // An imported value can be invalid, and its metadata must still be editable.
+                let is_stored = previous.is_some_and(|release| {
+                    release.about.kind == publish.about.kind && release.content == publish.content
+                });
+                let format_check = if is_stored {
+                    FormatCheck::Skip
+                } else {
+                    format_check
+                };
+                self.validate_content(publish, format_check)?;
+            }
+            Command::Import(import) => {
+                let mut sizes = import.releases.iter().map(|release| release.content.len());
+                if sizes.any(|size| size > CONTENT_BYTES_MAX) {
+                    return Err(ChangeError::TooLarge);
+                }
+            }
+            _ => {}
         }
+
+        Ok(CheckedCommand(command))
+    }
+
+    /// Fails unless every node supports imported histories and password hashes.
+    pub(super) async fn require_import_support(&self) -> Result<(), ChangeError> {
+        self.store.require_upgrade(Configs::supports_imports).await
+    }
+
+    /// Commits commands in as few log entries as possible, and returns the result of each. Only
+    /// publishes may be committed before [`Self::require_import_support`] has succeeded.
+    pub(super) async fn commit_all(
+        &self,
+        commands: Vec<CheckedCommand>,
+    ) -> Result<Vec<CommandResult>, ChangeError> {
+        let mut entries: Vec<(usize, Vec<Command>)> = Vec::new();
+        for command in commands {
+            let size = command.size_bytes();
+            match entries.last_mut() {
+                Some((total, entry)) if *total + size <= ENTRY_BYTES_MAX => {
+                    *total += size;
+                    entry.push(command.0);
+                }
+                _ => entries.push((size, vec![command.0])),
+            }
+        }
+
+        let mut results = Vec::new();
+        for (_, entry) in entries {
+            results.extend(self.store.0.submit_all_once(entry, CHANGE_TIMEOUT).await?);
+        }
+
+        let revision = results.iter().flatten().max().copied();
+        if !self.wait_applied(revision.unwrap_or(0)).await {
+            return Err(ChangeError::Behind);
+        }
+        Ok(results)
+    }
+
+    /// Like [`Self::apply_change`], with a choice of whether an invalid format is rejected.
+    pub(super) async fn apply_with_check(
+        &self,
+        caller: &Principal,
+        command: Command,
+        format_check: FormatCheck,
+    ) -> Result<u64, ChangeError> {
+        let CheckedCommand(command) = self.check_change(caller, command, format_check)?;
 
         let logged_change = tracing::enabled!(Level::DEBUG)
             .then(|| describe_change(&command))
@@ -158,15 +286,36 @@ impl Configuration {
     }
 
     /// Checks the size and the format of the content.
-    pub(super) fn validate_content(&self, publish: &Publish) -> Result<(), ChangeError> {
+    pub(super) fn validate_content(
+        &self,
+        publish: &Publish,
+        format_check: FormatCheck,
+    ) -> Result<(), ChangeError> {
         if publish.content.len() > CONTENT_BYTES_MAX {
             return Err(ChangeError::TooLarge);
         }
-        // The format of an encrypted value cannot be checked.
-        if self.validates_format && publish.about.encrypted_data_key.is_empty() {
+        if format_check == FormatCheck::Reject && self.checks_format_of(&publish.about) {
             check_syntax(&publish.about.kind, &publish.content)?;
         }
         Ok(())
+    }
+
+    fn checks_format_of(&self, about: &About) -> bool {
+        // The format of an encrypted value cannot be checked.
+        self.validates_format && about.encrypted_data_key.is_empty()
+    }
+
+    /// Returns the reason why an application may fail to load a value that this node accepts.
+    pub(super) fn format_warning(
+        &self,
+        key: &Key,
+        about: &About,
+        content: &str,
+    ) -> Option<FormatError> {
+        if !self.checks_format_of(about) || content.len() > CONTENT_BYTES_MAX {
+            return None;
+        }
+        find_warning(&about.kind, &key.data_id, content)
     }
 
     /// Returns the first stored key that is not less than `key`. It reveals a name but no value, so

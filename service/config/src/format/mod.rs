@@ -2,8 +2,12 @@
 //!
 //! The checks follow the parsers that Java applications use, not the standards, because Nacos
 //! accepts any text and those applications run with it.
+//!
+//! [`check_syntax`] decides whether a publish is rejected. [`find_warning`] reports everything else
+//! on which Spring fails, which earlier releases accepted and which therefore stays accepted.
 
 mod json;
+mod spring;
 
 use std::collections::BTreeSet;
 
@@ -84,6 +88,35 @@ pub fn check_syntax(kind: &str, content: &str) -> Result<(), FormatError> {
     }
 }
 
+/// Returns the first reason why an application may fail to load `content`. It is checked in its
+/// declared format, and in the format of the data ID's extension, by which Spring selects a parser.
+///
+/// Source:
+/// alibaba/spring-cloud-alibaba:spring-cloud-alibaba-starters/spring-alibaba-nacos-config/src/main/java/com/alibaba/cloud/nacos/parser/NacosDataParserHandler.java
+pub fn find_warning(kind: &str, data_id: &str, content: &str) -> Option<FormatError> {
+    let content = content.strip_prefix('\u{feff}').unwrap_or(content);
+    let extension = data_id.rsplit_once('.').map_or("", |(_, last)| last);
+    let mut kinds = [kind, extension]
+        .map(|kind| kind.to_ascii_lowercase().replace("yml", "yaml"))
+        .to_vec();
+    kinds.dedup();
+
+    kinds.into_iter().find_map(|kind| {
+        let problem = match kind.as_str() {
+            "yaml" if is_too_large_for_yaml(content) => return None,
+            "yaml" => spring::check_yaml(content).err()?,
+            "properties" => spring::check_properties(content).err()?,
+            _ => return check_syntax(&kind, content).err(),
+        };
+        Some(FormatError {
+            kind,
+            line: problem.line,
+            column: problem.column,
+            why: problem.reason,
+        })
+    })
+}
+
 /// Returns whether parsing `content` as YAML could take too much memory.
 pub(crate) fn is_too_large_for_yaml(content: &str) -> bool {
     has_more_separators_than(content, b",[{", YAML_SEPARATORS_MAX)
@@ -121,17 +154,30 @@ fn is_yaml_1_1(content: &str) -> bool {
 fn adapt_for_libyaml(content: &str) -> String {
     let mut text = String::with_capacity(content.len() + 1);
     let mut is_in_tag = false;
+    let mut is_in_name = false;
 
-    for character in content.chars() {
+    // It rejects the escapes of surrogate pairs, which Java writes.
+    for character in content
+        .replace(r"\uD", r"\u0")
+        .replace(r"\ud", r"\u0")
+        .chars()
+    {
         // The parser panics if a comma follows a tag directly.
         if is_in_tag && character == ',' {
             text.push(' ');
         }
-        is_in_tag = character == '!' || is_in_tag && !" \t\r\n,".contains(character);
+        let is_separator = " \t\r\n,".contains(character);
+        is_in_tag = character == '!' || is_in_tag && !is_separator;
+        is_in_name = "!&*".contains(character) || is_in_name && !is_separator;
+
         // It accepts only ASCII in the name of an anchor, and no byte order mark inside a document.
-        let is_letter =
-            !character.is_ascii() && character.is_alphanumeric() || character == '\u{feff}';
-        text.push(if is_letter { 'z' } else { character });
+        if character == '\u{feff}' {
+            text.push('z');
+        } else if is_in_name && !character.is_ascii() && character.is_alphanumeric() {
+            text += &format!("u{:x}", u32::from(character));
+        } else {
+            text.push(character);
+        }
     }
     text + "\n"
 }
@@ -224,8 +270,26 @@ mod tests {
             "a: {ports:[1, 2]}",
             "a: 1\n\u{feff}b: 2\n",
             "a: &配置 [\n1\n]\nb: *配置",
+            r#"a: "\uD83D\uDE00""#,
         ] {
             assert_eq!(check_syntax("yaml", content), Ok(()), "{content}");
+        }
+    }
+
+    #[test]
+    fn the_extension_selects_a_format_for_warnings() {
+        for (kind, data_id, content, expected) in [
+            ("", "a.yml", "a: [", Some("yaml")),
+            ("text", "a.YAML", "a: 1\na: 2", Some("yaml")),
+            ("YAML", "a", "\u{feff}a: 1\na: 2", Some("yaml")),
+            ("properties", "a.json", "{", Some("json")),
+            ("json", "a", "# to do", Some("json")),
+            ("text", "a.properties", r"a=C:\users", Some("properties")),
+            ("text", "a.txt", "a: [", None),
+            ("yaml", "a.yml", "a: 1", None),
+        ] {
+            let warning = find_warning(kind, data_id, content).map(|warning| warning.kind);
+            assert_eq!(warning.as_deref(), expected, "{content}");
         }
     }
 

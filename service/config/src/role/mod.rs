@@ -32,6 +32,11 @@ const GROUP: &str = "config";
 const WATCHERS_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for other queries to a node. An Apollo client waits for them, for at most 5 s.
 const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Minimum retention time of archived releases. It equals the default of Nacos.
+///
+/// Source:
+/// alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/service/dump/DefaultHistoryConfigCleaner.java
+const HISTORY_KEEP_MS_MIN: u64 = 30 * 24 * 3_600_000;
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(50);
 /// Offset from the Nacos HTTP port to the gRPC port. Nacos clients derive the gRPC port this way.
 ///
@@ -138,6 +143,9 @@ impl Role for Config {
 
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
         let _ = storage.registry.nacos.set(self.nacos);
+        storage
+            .view
+            .set_archive_keep_min(GROUP, HISTORY_KEEP_MS_MIN);
         storage.host(GROUP, Configs::default(), |node, options| {
             self.start(node, options)
         })

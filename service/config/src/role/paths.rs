@@ -29,6 +29,7 @@ pub(super) fn canonical_path(context: &str, path: &str) -> Option<String> {
         matches!(
             (segments.next(), segments.next(), segments.next()),
             (Some(""), Some("prometheus" | "serverlist"), _)
+                | (Some(""), Some("actuator"), Some("health"))
                 | (
                     Some(""),
                     Some("v1" | "v2" | "v3"),
@@ -88,6 +89,7 @@ mod tests {
     fn a_context_path_and_a_trailing_slash_are_removed() {
         for (context, path, expected) in [
             ("/nacos", "/nacos/v1/cs/configs", None),
+            ("/", "/actuator/health", Some("/nacos/actuator/health")),
             (
                 "/nacos",
                 "/nacos/v1/cs/configs/",

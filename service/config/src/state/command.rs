@@ -5,7 +5,7 @@ use std::sync::Arc;
 use diwan_core_auth::{Resource, Scope, UserChange, UserError};
 use serde::{Deserialize, Serialize};
 
-use super::{About, Audience, Key};
+use super::{About, Audience, Import, KeptMetadata, Key};
 
 /// A change to the configuration state, replicated through the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,12 +49,16 @@ pub enum Command {
         /// Time of the restore, in milliseconds since the Unix epoch.
         wall_ms: u64,
     },
+    /// Creates a configuration with the history that it had on another server. It needs
+    /// [`Configs::supports_imports`](super::Configs::supports_imports).
+    Import(Import),
 }
 
 impl Resource for Command {
     fn scope(&self) -> Scope<'_> {
         match self {
             Self::Publish(Publish { key, .. })
+            | Self::Import(Import { key, .. })
             | Self::Remove { key, .. }
             | Self::Rollback { key, .. }
             | Self::Widen { key, .. }
@@ -70,6 +74,10 @@ pub struct Publish {
     pub key: Key,
     /// Metadata of the new release.
     pub about: About,
+    /// The fields of `about` that the request has omitted. An older release of Diwan ignores this,
+    /// so the proposing node also fills them in from its own copy.
+    #[serde(default, skip_serializing_if = "KeptMetadata::is_empty")]
+    pub kept: KeptMetadata,
     /// Compare-and-set condition: the MD5 that the current value must have. An empty string
     /// requires that no value exists.
     pub expected_md5: Option<String>,

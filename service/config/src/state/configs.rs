@@ -20,7 +20,7 @@ use super::{
 /// archive.
 pub const RELEASES_KEPT: usize = 10;
 /// Maximum number of gray releases per configuration. Nacos has the same limit.
-const GRAYS_MAX: usize = 10;
+pub const GRAYS_MAX: usize = 10;
 /// Maximum number of deleted configurations whose history is kept for rollback.
 const REMOVED_KEPT: usize = 10_000;
 /// First log version whose snapshots store identical values of a configuration only once.
@@ -31,6 +31,10 @@ const WALL_TIME_SINCE: u32 = 3;
 const SESSIONS_SINCE: u32 = 4;
 /// From this version of the log on, a release records its deletion.
 const DELETIONS_SINCE: u32 = 4;
+/// From this version of the log on, it has imports, and publishes that keep metadata.
+const IMPORTS_SINCE: u32 = 5;
+/// From this version of the log on, the state and its snapshots record the version.
+const VERSION_RECORDED_SINCE: u32 = 5;
 
 /// A configuration with its live, gray and earlier releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +66,16 @@ impl Item {
         gray.map(|gray| &gray.release).or(self.live.as_ref())
     }
 
+    /// Returns the release whose metadata a publish keeps: the gray release that it replaces, or
+    /// else the live one.
+    pub(crate) fn metadata_source(&self, publish: &Publish) -> Option<&Release> {
+        let gray = publish
+            .gray
+            .as_ref()
+            .and_then(|(name, _)| self.grays.get(name));
+        gray.map(|gray| &gray.release).or(self.live.as_ref())
+    }
+
     /// Returns all releases: the earlier ones from oldest to newest, then the live one, then the
     /// gray ones.
     pub fn releases(&self) -> impl Iterator<Item = &Release> {
@@ -88,12 +102,19 @@ pub struct Configs {
     pub(super) users: Arc<Users>,
     /// Whether all nodes can read the snapshot format that stores identical values only once.
     pub(super) deduplicates_values: bool,
+    /// The log's version at the last command, or 0 if that is below `VERSION_RECORDED_SINCE`.
+    pub(super) log_version: u32,
 }
 
 impl Configs {
     /// Returns the global revision of the latest change.
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// Returns true once every node supports [`Command::Import`] and passwords with bcrypt hashes.
+    pub fn supports_imports(&self) -> bool {
+        self.log_version >= IMPORTS_SINCE
     }
 
     /// Returns the users, grants and access keys.
@@ -128,12 +149,19 @@ impl Configs {
     fn publish(
         &mut self,
         context: Context,
-        publish: Publish,
+        mut publish: Publish,
         output: &mut Output<Self>,
     ) -> CommandResult {
+        if context.version >= IMPORTS_SINCE {
+            let item = self.items.get(&publish.key);
+            let previous = item.and_then(|item| item.metadata_source(&publish));
+            publish.kept.copy_fields(previous, &mut publish.about);
+        }
+
         let Publish {
             key,
             about,
+            kept: _,
             expected_md5,
             gray,
             content,
@@ -298,7 +326,7 @@ impl Configs {
     }
 
     /// Evicts the oldest deleted configurations while more than `REMOVED_KEPT` are retained.
-    fn evict_deleted_items(&mut self) {
+    pub(super) fn evict_deleted_items(&mut self) {
         while self.removed.len() > REMOVED_KEPT
             && let Some((newest, key)) = self.removed.pop_front()
         {
@@ -313,7 +341,7 @@ impl Configs {
 
 /// Replaces or removes the live release. The previous one joins the history, and releases beyond
 /// the history limit are archived.
-fn replace_live_release(
+pub(super) fn replace_live_release(
     key: &Key,
     item: &mut Item,
     live: Option<Release>,
@@ -367,7 +395,7 @@ impl Service for Configs {
     const WALL_TIME_VERSION: Option<u32> = Some(WALL_TIME_SINCE);
 
     fn version() -> u32 {
-        SESSIONS_SINCE
+        IMPORTS_SINCE
     }
 
     fn apply(
@@ -378,12 +406,16 @@ impl Service for Configs {
     ) -> CommandResult {
         // Formats that older binaries cannot read are enabled once the log's version allows them.
         self.deduplicates_values = context.version >= DEDUPLICATION_SINCE;
+        if context.version >= VERSION_RECORDED_SINCE {
+            self.log_version = context.version;
+        }
         if context.version >= SESSIONS_SINCE && !self.users.is_upgraded() {
             Arc::make_mut(&mut self.users).set_upgraded();
         }
 
         match command {
             Command::Publish(publish) => self.publish(context, publish, output),
+            Command::Import(import) => self.import(context, import, output),
             Command::Remove { key, gray } => self.remove(context, key, gray, output),
             Command::Rollback {
                 key,

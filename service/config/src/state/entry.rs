@@ -15,8 +15,14 @@ pub(super) fn encode_commands(commands: &[Command]) -> Bytes {
     // Writing to a `Vec` cannot fail.
     let _ = write_part(&mut out, &serde_json::to_vec(commands).unwrap_or_default());
     for command in commands {
-        if let Command::Publish(publish) = command {
-            let _ = write_part(&mut out, publish.content.as_bytes());
+        match command {
+            Command::Publish(publish) => _ = write_part(&mut out, publish.content.as_bytes()),
+            Command::Import(import) => {
+                for release in &import.releases {
+                    let _ = write_part(&mut out, release.content.as_bytes());
+                }
+            }
+            _ => {}
         }
     }
     out.into()
@@ -28,8 +34,14 @@ pub(super) fn decode_commands(mut entry: &[u8]) -> io::Result<Vec<Command>> {
     let json = read_part(&mut entry)?.unwrap_or_default();
     let mut commands: Vec<Command> = serde_json::from_slice(&json)?;
     for command in &mut commands {
-        if let Command::Publish(publish) = command {
-            publish.content = read_text(&mut entry)?;
+        match command {
+            Command::Publish(publish) => publish.content = read_text(&mut entry)?,
+            Command::Import(import) => {
+                for release in &mut import.releases {
+                    release.content = read_text(&mut entry)?;
+                }
+            }
+            _ => {}
         }
     }
     Ok(commands)

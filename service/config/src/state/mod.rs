@@ -3,11 +3,13 @@
 mod command;
 mod configs;
 mod entry;
+mod import;
 mod key;
 mod release;
 mod snapshot;
 
 pub use command::{Command, CommandResult, Publish, Rejection};
-pub use configs::{Configs, Item, RELEASES_KEPT};
+pub use configs::{Configs, GRAYS_MAX, Item, RELEASES_KEPT};
+pub use import::{Import, PastRelease};
 pub use key::{Key, KeyError};
-pub use release::{About, Audience, Client, Deletion, GrayRelease, Release, md5_of};
+pub use release::{About, Audience, Client, Deletion, GrayRelease, KeptMetadata, Release, md5_of};

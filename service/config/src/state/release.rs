@@ -24,6 +24,45 @@ pub struct About {
     pub author: String,
 }
 
+/// The fields of a configuration's metadata that a publish leaves unchanged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeptMetadata {
+    pub tags: bool,
+    pub description: bool,
+    pub application: bool,
+}
+
+impl KeptMetadata {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Copies the kept fields of `previous` to `about`. They are empty if there is no release.
+    pub(crate) fn copy_fields(self, previous: Option<&Release>, about: &mut About) {
+        let none = About::default();
+        let previous = previous.map_or(&none, |release| &release.about);
+
+        for (is_kept, value, field) in [
+            (self.tags, &previous.tags, &mut about.tags),
+            (
+                self.description,
+                &previous.description,
+                &mut about.description,
+            ),
+            (
+                self.application,
+                &previous.application,
+                &mut about.application,
+            ),
+        ] {
+            if is_kept {
+                field.clone_from(value);
+            }
+        }
+    }
+}
+
 /// A published version of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {

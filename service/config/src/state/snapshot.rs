@@ -4,16 +4,31 @@
 //! is preceded by an index, which lets a later release of the configuration refer to an identical
 //! value. Snapshots of log version 1 have no indexes and store every value in full.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
+
+use diwan_core_auth::Users;
+use serde::{Deserialize, Serialize};
 
 use super::entry::{read_part, read_text, write_part};
 use super::{Configs, Item, Key};
 
+/// The fifth element of the header, which exists from log version 5 on.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct HeaderExtension {
+    log_version: u32,
+}
+
 pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Result<()> {
     let header = (configs.revision, &configs.removed, &configs.users);
-    let header = if configs.deduplicates_values {
+    let header = if configs.log_version > 0 {
+        let extension = HeaderExtension {
+            log_version: configs.log_version,
+        };
+        serde_json::to_vec(&(header.0, header.1, header.2, true, extension))?
+    } else if configs.deduplicates_values {
         // The fourth header element makes older binaries, which do not support the indexes, reject
         // the snapshot.
         serde_json::to_vec(&(header.0, header.1, header.2, true))?
@@ -47,12 +62,26 @@ pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Resu
 
 /// Reads a snapshot of any log version.
 pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
+    /// The header is an array, to which later versions of the log have appended elements.
+    #[derive(Deserialize)]
+    struct Header {
+        revision: u64,
+        removed: VecDeque<(u64, Key)>,
+        users: Arc<Users>,
+        #[serde(default)]
+        has_indexes: bool,
+        #[serde(default)]
+        extension: HeaderExtension,
+    }
+
     let header = read_part(input)?.ok_or(io::ErrorKind::UnexpectedEof)?;
-    // The header has a fourth element only if the values are preceded by indexes.
-    let (revision, removed, users, has_indexes) = match serde_json::from_slice(&header) {
-        Ok((revision, removed, users)) => (revision, removed, users, false),
-        Err(_) => serde_json::from_slice(&header)?,
-    };
+    let Header {
+        revision,
+        removed,
+        users,
+        has_indexes,
+        extension,
+    } = serde_json::from_slice(&header)?;
 
     let mut items = BTreeMap::new();
     while let Some(json) = read_part(input)? {
@@ -92,5 +121,6 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
         removed,
         users,
         deduplicates_values: has_indexes,
+        log_version: extension.log_version,
     })
 }

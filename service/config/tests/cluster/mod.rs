@@ -48,6 +48,8 @@ impl Replica {
 pub struct ClusterOptions {
     /// Requires a login, and runs the latest version of the log.
     pub has_login: bool,
+    /// Runs this version of the log instead.
+    pub version: Option<u32>,
     pub archive: Option<Archive>,
 }
 
@@ -77,6 +79,14 @@ impl Cluster {
         Self::with_options(count, ClusterOptions::default())
     }
 
+    pub fn with_version(count: usize, version: u32) -> Self {
+        let options = ClusterOptions {
+            version: Some(version),
+            ..ClusterOptions::default()
+        };
+        Self::with_options(count, options)
+    }
+
     pub fn with_options(count: usize, options: ClusterOptions) -> Self {
         let log = Arc::new(Mutex::new(SharedLog {
             options,
@@ -98,11 +108,11 @@ impl Cluster {
             machine: state.machine(),
             pending_entries: VecDeque::new(),
             is_cut_off: false,
-            version: if options.has_login {
+            version: options.version.unwrap_or(if options.has_login {
                 Configs::version()
             } else {
                 1
-            },
+            }),
         });
 
         let propose_log = log.clone();
@@ -196,6 +206,7 @@ impl Node {
         let publish = Publish {
             key: test_key(),
             about: About::default(),
+            kept: Default::default(),
             expected_md5: None,
             gray: gray_audience.map(|audience| ("rollout".to_owned(), audience)),
             content: content.into(),
@@ -221,6 +232,20 @@ impl Node {
             .request_bytes(ip, method, path, headers, body.into())
             .await;
         (status, String::from_utf8(body.to_vec()).unwrap())
+    }
+
+    /// Sends `METHOD ROUTE` with a JSON body to the admin API, and returns the status and the body.
+    pub async fn request_admin(
+        &self,
+        request: &str,
+        body: serde_json::Value,
+    ) -> (u16, serde_json::Value) {
+        let (method, route) = request.split_once(' ').unwrap();
+        let path = format!("/config/v1/{route}");
+        let (status, text) = self
+            .request_text("10.0.0.1", method, &path, &[], &body.to_string())
+            .await;
+        (status, serde_json::from_str(&text).unwrap())
     }
 
     /// Sends a request without a body. A response that is not JSON is returned as a string.

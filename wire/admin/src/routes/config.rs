@@ -14,7 +14,7 @@ routes! {
 
     PUBLISH_ITEM: Put "/config/v1/items/{namespace}/{group}/{data_id}", Operator,
         "Publish a release",
-        [.body::<PublishRequest>().returns::<Revision>()];
+        [.body::<PublishRequest>().returns::<PublishResponse>()];
 
     REMOVE_ITEM: Delete "/config/v1/items/{namespace}/{group}/{data_id}", Operator,
         "Delete an item",
@@ -69,6 +69,14 @@ routes! {
     IMPORT_ITEMS: Post "/config/v1/namespaces/{namespace}/import", Operator,
         "Import a zip file in Nacos' format",
         [.query::<TransferQuery>().body_media("application/zip").returns::<TransferReport>()];
+
+    IMPORT_CONFIGS: Post "/config/v1/import/items", Operator,
+        "Import namespaces, and items with their history",
+        [.query::<ConfigImportQuery>().body::<ConfigImport>().returns::<ConfigImportReport>()];
+
+    IMPORT_ACCOUNTS: Post "/config/v1/import/accounts", Admin,
+        "Import the users, roles and permissions of Nacos",
+        [.query::<ConfigImportQuery>().body::<AccountImport>().returns::<AccountImportReport>()];
 
     EXPORT_ITEMS: Get "/config/v1/namespaces/{namespace}/export", NamespaceViewer,
         "Export items as a zip file in Nacos' format",

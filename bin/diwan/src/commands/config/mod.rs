@@ -13,8 +13,8 @@ use diwan_app_admin_client::config::{action_path, item_path as path, qualify_nam
 use diwan_core_terminal::time::format_age;
 use diwan_core_terminal::{TableCell as _, columns, read_exact_text};
 use diwan_wire_admin::config::{
-    self, ConfigItem, ConfigItemList, ListenedList, ListenerQuery, PublishRequest, ReleaseAction,
-    ReleaseMetadata, WatcherList, WatcherQuery,
+    self, ConfigItem, ConfigItemList, ListenedList, ListenerQuery, PublishRequest, PublishResponse,
+    ReleaseAction, WatcherList, WatcherQuery,
 };
 use diwan_wire_admin::{ListQuery, Revision};
 use serde_json::json;
@@ -144,9 +144,15 @@ struct Put {
     /// Format of the content, such as yaml; the default is the extension of the data ID
     #[arg(long)]
     r#type: Option<String>,
-    /// Description of this release
+    /// Description of this release; the default is the current one
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Comma-separated tags; the default is the current ones
+    #[arg(long, value_name = "TAG,..")]
+    tags: Option<String>,
+    /// Application that owns the configuration; the default is the current one
+    #[arg(long, value_name = "NAME")]
+    application: Option<String>,
     /// Publish only if the current content has this MD5
     #[arg(long, value_name = "MD5")]
     expect: Option<String>,
@@ -308,14 +314,14 @@ impl Put {
             audience,
             // Clients must receive the bytes of the file, even a byte order mark.
             content: read_exact_text(&self.file)?,
-            about: ReleaseMetadata {
-                kind: self
-                    .r#type
-                    .unwrap_or_else(|| extension.to_ascii_lowercase()),
-                description: self.description.unwrap_or_default(),
-                author: current_author(),
-                ..ReleaseMetadata::default()
-            },
+            kind: self
+                .r#type
+                .unwrap_or_else(|| extension.to_ascii_lowercase()),
+            tags: self.tags,
+            description: self.description,
+            application: self.application,
+            encrypted_data_key: String::new(),
+            author: current_author(),
             expected_md5: self.expect,
         };
 
@@ -330,10 +336,22 @@ impl Put {
         let is_new_namespace =
             namespace != "public" && first_item.fetch::<ConfigItemList>()?.items.is_empty();
 
-        api.put(&path(&name))
+        let response = api
+            .put(&path(&name))
             .json(&release)
-            .print(|change| describe_change(api, verb, &name, change))
+            .print_and_return(|&PublishResponse { revision, .. }| {
+                describe_change(api, verb, &name, Revision { revision })
+            })
             .map_err(|error| format!("publishing {}: {error}", self.file.display()))?;
+
+        if let Some(problem) = response.warning {
+            eprintln!(
+                "warning: applications may fail to load {name}: line {}, column {}: {}",
+                problem.line,
+                problem.column,
+                diwan_core_terminal::replace_control_chars(&problem.message)
+            );
+        }
         if is_new_namespace {
             eprintln!("note: this is the first configuration in namespace {namespace}");
         }

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use diwan_core_terminal::{format_count, progress};
 use diwan_service_config::api::{NAMESPACES_GROUP, export_format};
-use diwan_wire_admin::Revision;
+use diwan_wire_admin::config::{
+    ConfigImport, ConfigImportQuery, ConfigImportReport, ImportedItem, ImportedRelease,
+};
 use serde_json::json;
 
 use super::{namespace_items, path};
@@ -30,6 +32,25 @@ pub(super) enum Existing {
     Skip,
     /// Publish the content of the file
     Overwrite,
+}
+
+fn import_items(
+    api: Api<'_>,
+    items: Vec<ImportedItem>,
+    dry_run: bool,
+) -> Result<ConfigImportReport> {
+    let query = ConfigImportQuery {
+        overwrite: true,
+        dry_run,
+    };
+    let body = ConfigImport {
+        items,
+        ..ConfigImport::default()
+    };
+    api.post(&["import", "items"])
+        .query(&query)
+        .json(&body)
+        .fetch()
 }
 
 impl Archive {
@@ -67,8 +88,19 @@ impl Archive {
         let bar = progress::start_item_bar("Importing", published);
         for (done, entry) in entries.into_iter().enumerate() {
             let name = name(&entry);
-            let release = entry.publish_request(None);
-            let result = api.put(&path(&name)).json(&release).fetch::<Revision>();
+            let live = ImportedRelease {
+                content: entry.content,
+                about: entry.about,
+                ..ImportedRelease::default()
+            };
+            let item = ImportedItem {
+                namespace: namespace.clone(),
+                group: entry.group,
+                data_id: entry.data_id,
+                live: Some(live),
+                ..ImportedItem::default()
+            };
+            let result = import_items(api, vec![item], false);
             result.map_err(|error| format!("{name}: {error} (imported {done} of {published})"))?;
             bar.inc(1);
         }
@@ -99,14 +131,31 @@ impl Archive {
             eprintln!("note: skipped {name}, which is not a configuration");
         }
 
-        // The node decides whether formats are checked. It validates the content before it compares
-        // the MD5, and no content has this one, so nothing is published.
-        let rejected = export.describe_rejected_entries(namespace, |entry| {
-            let name = format!("{namespace}/{}/{}", entry.group, entry.data_id);
-            let probe = entry.publish_request(Some("none"));
-            let result = api.put(&path(&name)).json(&probe).fetch::<Revision>();
-            result.is_err_and(|error| error.to_string().contains("compare-and-set failed"))
-        });
+        let unreadable = export.not_utf8.iter();
+        let mut rejected = Vec::from_iter(
+            unreadable.map(|(group, id)| format!("{group}/{id}: {}", export_format::NOT_UTF8)),
+        );
+        for entry in &export.entries {
+            let live = ImportedRelease {
+                content: entry.content.clone(),
+                about: entry.about.clone(),
+                ..ImportedRelease::default()
+            };
+            let item = ImportedItem {
+                namespace: namespace.clone(),
+                group: entry.group.clone(),
+                data_id: entry.data_id.clone(),
+                live: Some(live),
+                ..ImportedItem::default()
+            };
+            for outcome in import_items(api, vec![item], true)?.items {
+                let name = format!("{}/{}", entry.group, entry.data_id);
+                rejected.extend(outcome.error.map(|error| format!("{name}: {error}")));
+                if let Some(warning) = outcome.warning {
+                    eprintln!("warning: {name}: {warning}");
+                }
+            }
+        }
         if !rejected.is_empty() {
             return Err(format!(
                 "nothing was imported from {file}:\n  {}",

@@ -8,7 +8,7 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use super::{DEFAULT_LIMIT, describe_release, key_from_path};
 use crate::api::Configuration;
-use crate::state::{About, Command, Key, Publish, Release};
+use crate::state::{About, Command, KeptMetadata, Key, Publish, Release};
 
 async fn load_history(
     configuration: &Configuration,
@@ -125,6 +125,7 @@ pub(super) async fn rollback_command(
             author,
             ..release.about
         },
+        kept: KeptMetadata::default(),
         expected_md5,
         gray: None,
         content: release.content,

@@ -21,8 +21,8 @@ use super::{describe_live, resolve_author};
 use crate::api::export_format::{self, NOT_UTF8, UPLOAD_BYTES_MAX};
 use crate::api::namespaces::is_description;
 use crate::api::users::stored_namespace;
-use crate::api::{ChangeError, Configuration};
-use crate::state::{About, Command, Key, Publish, Rejection};
+use crate::api::{ChangeError, Configuration, FormatCheck};
+use crate::state::{About, Command, KeptMetadata, Key, Publish, Rejection};
 
 const CLONE_ITEMS_MAX: usize = 10_000;
 
@@ -113,6 +113,7 @@ pub(super) async fn import_items(
             status: TransferStatus::Invalid,
             written: false,
             error: Some(NOT_UTF8.to_owned()),
+            warning: None,
         });
     let report = TransferReport {
         entries: unreadable.collect(),
@@ -177,11 +178,12 @@ fn validate_candidate(
     let publish = Publish {
         key,
         about: candidate.about,
+        kept: KeptMetadata::default(),
         expected_md5: None,
         gray: None,
         content: candidate.content,
     };
-    configuration.validate_content(&publish)?;
+    configuration.validate_content(&publish, FormatCheck::Skip)?;
     Ok(publish)
 }
 
@@ -215,6 +217,10 @@ async fn publish_candidates(
         {
             Err(error) => (entry.status, entry.error) = (TransferStatus::Invalid, Some(error)),
             Ok(mut publish) => {
+                let warning =
+                    configuration.format_warning(&publish.key, &publish.about, &publish.content);
+                entry.warning = warning.map(|warning| warning.to_string());
+
                 let item = configuration.item(&caller.read(publish.key.clone())?);
                 entry.status = match item.as_ref().and_then(|item| item.live.as_ref()) {
                     None => TransferStatus::New,
@@ -248,7 +254,7 @@ async fn publish_candidates(
             break;
         }
         match configuration
-            .apply_change(caller, Command::Publish(publish))
+            .apply_with_check(caller, Command::Publish(publish), FormatCheck::Skip)
             .await
         {
             Ok(_) => {

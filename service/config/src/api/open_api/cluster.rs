@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, State};
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use diwan_core_auth::Role;
@@ -30,6 +30,7 @@ pub(super) fn public_cluster_routes() -> Router<SharedConfiguration> {
         .route("/nacos/v3/admin/core/state/liveness", get(liveness_probe))
         .route("/nacos/v3/admin/core/state/readiness", get(readiness_probe))
         .route("/nacos/serverlist", get(server_list))
+        .route("/nacos/actuator/health", get(actuator_health))
 }
 
 pub(super) fn cluster_routes() -> Router<SharedConfiguration> {
@@ -78,6 +79,29 @@ async fn health_probe(State(configuration): State<SharedConfiguration>) -> Strin
     } else {
         format!("DOWN:{NOT_READY_MESSAGE}")
     }
+}
+
+/// Responds like the health endpoint of Spring Boot, which Nacos exposes without details.
+async fn actuator_health(
+    State(configuration): State<SharedConfiguration>,
+    headers: HeaderMap,
+) -> Response {
+    const JSON: &str = "application/json";
+    let accepted = headers
+        .get(header::ACCEPT)
+        .and_then(|value| value.to_str().ok());
+    let content_type = if accepted.is_some_and(|types| types.starts_with(JSON)) {
+        JSON
+    } else {
+        "application/vnd.spring-boot.actuator.v3+json"
+    };
+
+    let (status, body) = if configuration.is_ready().await {
+        (StatusCode::OK, r#"{"status":"UP"}"#)
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, r#"{"status":"DOWN"}"#)
+    };
+    (status, [(header::CONTENT_TYPE, content_type)], body).into_response()
 }
 
 /// Returns the Nacos release whose API this version of the routes follows. Tools use it to select

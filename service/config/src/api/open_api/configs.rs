@@ -13,11 +13,12 @@ use serde::Serialize;
 
 use super::call::{ApiVersion, Error, NOT_FOUND, OpenApiCall, Reply, envelope_response};
 use super::model::{ReleaseDetails, content_type};
+use crate::api::FormatCheck;
 use crate::api::nacos::{
     BETA_GRAY_NAME, parse_gray_release, publish_or_create, release_metadata, remove_release,
     remove_tagged,
 };
-use crate::state::{Audience, Item, Key, Publish, Release};
+use crate::state::{About, Audience, Command, Item, KeptMetadata, Key, Publish, Release};
 
 /// Returns the release that the client receives.
 async fn find_release(call: &OpenApiCall) -> Result<Option<Release>, Error> {
@@ -196,16 +197,24 @@ pub(super) async fn publish_config(call: OpenApiCall) -> Reply {
 
     let expected_md5 = [call.header("casMd5"), call.parameter("casMd5")];
     let expected_md5 = expected_md5.into_iter().find(|md5| !md5.is_empty());
-    let parameter = |name: &str| call.parameter(name).to_owned();
+    let parameter = |name: &str| call.parameters.find(name);
+    let (about, kept) = release_metadata(parameter, &call.caller, &call.client());
     let publish = Publish {
         key: call.key()?,
-        about: release_metadata(parameter, &call.caller, &call.client()),
+        about,
+        kept,
         expected_md5: expected_md5.map(str::to_owned),
         gray: parse_gray_release(call.header("betaIps"), call.parameter("tag"))?,
         content: call.required_parameter("content")?.into(),
     };
 
-    match publish_or_create(&call.configuration, &call.caller, publish).await {
+    // A migration copies what Nacos holds, whether or not it is valid.
+    let format_check = match call.parameter("validateFormat") {
+        "false" => FormatCheck::Skip,
+        _ => FormatCheck::Reject,
+    };
+
+    match publish_or_create(&call.configuration, &call.caller, publish, format_check).await {
         Ok(()) => Ok(call.version.respond(true)),
         // Version 1 reports a failed compare-and-set as `false`, not as an HTTP error.
         Err(failure) if failure.code == Code::Conflict && call.version == ApiVersion::V1 => {
@@ -213,6 +222,22 @@ pub(super) async fn publish_config(call: OpenApiCall) -> Reply {
         }
         Err(failure) => Err(failure.into()),
     }
+}
+
+/// Succeeds if the caller could publish the configuration. The dry run of a migration uses it, and
+/// it is a GET request so that a server without this operation changes nothing.
+pub(super) fn check_writable(call: &OpenApiCall) -> Reply {
+    let publish = Command::Publish(Publish {
+        key: call.key()?,
+        about: About::default(),
+        kept: KeptMetadata::default(),
+        expected_md5: None,
+        gray: None,
+        content: "".into(),
+    });
+    call.configuration
+        .check_change(&call.caller, publish, FormatCheck::Skip)?;
+    Ok(call.version.respond(true))
 }
 
 pub(super) async fn remove_config(call: OpenApiCall) -> Reply {

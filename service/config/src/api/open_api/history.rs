@@ -14,7 +14,7 @@ use super::call::{ApiVersion, Error, OpenApiCall, Reply};
 use super::model::{ReleaseSummary, author_ip};
 use super::search;
 use crate::api::SharedConfiguration;
-use crate::state::{Deletion, Key, Release};
+use crate::state::{Deletion, Key, RELEASES_KEPT, Release};
 
 pub(super) fn history_routes() -> Router<SharedConfiguration> {
     Router::new()
@@ -67,8 +67,11 @@ struct HistoryRecord<'a> {
 
 /// A change of a configuration's live value.
 struct ConfigChange<'a> {
-    /// The release that was published or deleted.
+    /// The release that the record shows. As in Nacos, that of an update is the replaced release,
+    /// so that publishing the content of a record undoes an update or a deletion.
     release: &'a Release,
+    /// The release that was published. The author of a deletion is only in the audit log.
+    published: Option<&'a Release>,
     revision: u64,
     at_ms: u64,
     /// `I` for a creation, `U` for an update and `D` for a deletion.
@@ -85,21 +88,25 @@ fn changes_from_releases(releases: &[Release]) -> Vec<ConfigChange<'_>> {
                 .deletion
                 .map(|Deletion { revision, at_ms }| ConfigChange {
                     release,
+                    published: None,
                     revision,
                     at_ms,
                     operation: "D",
                 }),
         );
 
-        let follows_deletion = releases
-            .get(index + 1)
-            .is_some_and(|older| older.deletion.is_some());
-        let is_creation = release.number == 1 || follows_deletion;
+        let (shown, operation) = match releases.get(index + 1) {
+            Some(older) if older.deletion.is_none() => (older, "U"),
+            // The replaced release has expired.
+            None if release.number > 1 && releases.len() > RELEASES_KEPT => continue,
+            _ => (release, "I"),
+        };
         changes.push(ConfigChange {
-            release,
+            release: shown,
+            published: Some(release),
             revision: release.revision,
             at_ms: release.at_ms,
-            operation: if is_creation { "I" } else { "U" },
+            operation,
         });
     }
 
@@ -115,13 +122,12 @@ fn history_record<'a>(
 ) -> HistoryRecord<'a> {
     let ConfigChange {
         release,
+        published,
         revision,
         at_ms,
         operation,
     } = *change;
 
-    // The author of a deletion is recorded only in the audit log.
-    let has_author = operation != "D";
     let time = DateTime::from_unix_ms(at_ms.cast_signed());
     let timestamp = format!("{}T{}+00:00", time.date, time.time());
     let summary = ReleaseSummary::new(call.version, key, release);
@@ -139,12 +145,8 @@ fn history_record<'a>(
             },
         },
         last_id: -1,
-        src_ip: author_ip(release).filter(|_| has_author),
-        src_user: if has_author {
-            &release.about.author
-        } else {
-            ""
-        },
+        src_ip: published.and_then(author_ip),
+        src_user: published.map_or("", |release| &release.about.author),
         op_type: operation,
         publish_type: "formal",
     }
@@ -165,27 +167,39 @@ async fn load_releases(
     Ok(releases.map_err(|error| Failure::new(Code::ServerError, error))?)
 }
 
-async fn read_history_record(call: &OpenApiCall, key: &Readable<Key>, revision: u64) -> Reply {
-    let releases = load_releases(call, key, Some(revision)).await?;
-    let Some(change) = changes_from_releases(&releases)
-        .into_iter()
-        .find(|candidate| candidate.revision == revision)
-    else {
-        let message = format!("certain config history for nid = {revision} not exist");
-        return Err(Error::not_found(message));
+/// Responds with the newest record that `is_wanted` accepts by its ID.
+async fn read_history_record(
+    call: &OpenApiCall,
+    key: &Readable<Key>,
+    is_wanted: impl Fn(u64) -> bool,
+    missing_message: &str,
+) -> Reply {
+    let releases = load_releases(call, key, None).await?;
+    let changes = changes_from_releases(&releases);
+    let change = changes.iter().find(|change| is_wanted(change.revision));
+    let change = change.ok_or_else(|| Error::not_found(missing_message))?;
+
+    // An archived release was listed without its content.
+    let revision = change.release.revision;
+    let loaded = load_releases(call, key, Some(revision)).await?;
+    let release = loaded.iter().find(|release| release.revision == revision);
+    let change = ConfigChange {
+        release: release.ok_or_else(|| Error::not_found(missing_message))?,
+        ..*change
     };
     Ok(call
         .version
         .respond(history_record(call, key, &change, true)))
 }
 
-/// Lists the history, or returns the release that the parameter `nid` names.
+/// Lists the history, or returns the record that the parameter `nid` names.
 async fn list_or_read_history(call: OpenApiCall) -> Reply {
     let key = call.readable_key()?;
     if !call.parameter("nid").is_empty() {
         let revision = call.parameter("nid").parse();
-        let revision = revision.map_err(|_| Error::invalid("nid must be a number"))?;
-        return read_history_record(&call, &key, revision).await;
+        let revision: u64 = revision.map_err(|_| Error::invalid("nid must be a number"))?;
+        let message = format!("certain config history for nid = {revision} not exist");
+        return read_history_record(&call, &key, |id| id == revision, &message).await;
     }
     let history = load_releases(&call, &key, None).await?;
     let history = changes_from_releases(&history);
@@ -195,17 +209,11 @@ async fn list_or_read_history(call: OpenApiCall) -> Reply {
     Ok(call.version.respond(page))
 }
 
-/// Returns the release before the live one. If `id` is the ID of a release instead of the
-/// configuration's, returns the release before that one.
+/// Returns the newest record. If `id` is the ID of a record instead of the configuration's, returns
+/// that record, which has the value from before its change.
 async fn read_previous_release(call: OpenApiCall) -> Reply {
     let key = call.readable_key()?;
-    let id = call.parameter("id").parse().unwrap_or(u64::MAX);
-    let releases = load_releases(&call, &key, None).await?;
-    let item = call.configuration.item(&key);
-    let live_revision = item.and_then(|item| Some(item.live.as_ref()?.revision));
-    let mut revisions = releases.iter().map(|release| release.revision);
-    let previous_revision =
-        revisions.find(|revision| *revision < id && Some(*revision) != live_revision);
-    let not_found = || Error::not_found("the configuration has no earlier release");
-    read_history_record(&call, &key, previous_revision.ok_or_else(not_found)?).await
+    let newest_id = call.parameter("id").parse().unwrap_or(u64::MAX);
+    let message = "the configuration has no earlier release";
+    read_history_record(&call, &key, |id| id <= newest_id, message).await
 }

@@ -131,6 +131,8 @@ async fn dispatch_get_v1(call: OpenApiCall) -> Reply {
         configs::read_beta(call).await
     } else if call.parameter("show") == "all" {
         configs::read_details(call).await
+    } else if call.parameter("show") == "writable" {
+        configs::check_writable(&call)
     } else {
         configs::read_v1(call).await
     }

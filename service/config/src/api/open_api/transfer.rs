@@ -20,9 +20,9 @@ use super::call::{Error, ErrorKind, OpenApiCall, Reply, envelope_response, store
 use super::model::config_id;
 use super::search::{live_items, matches_filter};
 use crate::api::export_format::{self, ImportError, UPLOAD_BYTES_MAX};
-use crate::api::nacos::{release_metadata, remove_release};
-use crate::api::{ChangeError, admin};
-use crate::state::{About, Command, Item, Key, Publish, Rejection};
+use crate::api::nacos::{release_author, remove_release};
+use crate::api::{ChangeError, FormatCheck, admin};
+use crate::state::{About, Command, Item, KeptMetadata, Key, Publish, Rejection};
 
 /// Maximum size of an import request.
 pub(crate) const FILE_BYTES_MAX: usize = 32 << 20;
@@ -52,6 +52,9 @@ struct ImportReport {
     skip_data: Vec<ReportedConfig>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     fail_data: Vec<ReportedConfig>,
+    /// The entries that are written although an application may fail to load them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warning_data: Vec<ReportedConfig>,
     unrecognized_count: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unrecognized_data: Vec<UnrecognizedItem>,
@@ -295,8 +298,8 @@ fn validate_candidates(
     candidates: Vec<ImportCandidate>,
     report: &mut ImportReport,
 ) -> Vec<Publish> {
-    let parameter = |name: &str| call.parameter(name).to_owned();
-    let author = release_metadata(parameter, &call.caller, &call.client()).author;
+    let parameter = |name: &str| call.parameters.find(name);
+    let author = release_author(parameter, &call.caller, &call.client());
 
     let mut publishes = Vec::new();
     for candidate in candidates {
@@ -318,6 +321,7 @@ fn validate_candidates(
                 author: author.clone(),
                 ..candidate.about
             },
+            kept: KeptMetadata::default(),
             // An empty expected MD5 means "only if no value exists". The log checks that, because
             // this node's copy may be behind.
             expected_md5: (policy != ConflictPolicy::Overwrite).then(String::new),
@@ -325,8 +329,21 @@ fn validate_candidates(
             content: candidate.content,
         };
 
-        match call.configuration.validate_content(&publish) {
-            Ok(()) => publishes.push(publish),
+        match call
+            .configuration
+            .validate_content(&publish, FormatCheck::Skip)
+        {
+            Ok(()) => {
+                let warning = call.configuration.format_warning(
+                    &publish.key,
+                    &publish.about,
+                    &publish.content,
+                );
+                report
+                    .warning_data
+                    .extend(warning.map(|warning| ReportedConfig::new(group, data_id, warning)));
+                publishes.push(publish);
+            }
             Err(error) => report
                 .fail_data
                 .push(ReportedConfig::new(group, data_id, error)),
@@ -378,7 +395,11 @@ async fn publish_candidates(
         }
         let conflict = conflict_entry(&publish.key);
         let command = Command::Publish(publish);
-        match call.configuration.apply_change(&call.caller, command).await {
+        match call
+            .configuration
+            .apply_with_check(&call.caller, command, FormatCheck::Skip)
+            .await
+        {
             Ok(_) => report.succ_count += 1,
             Err(ChangeError::Refused(Rejection::Changed(_))) => match policy {
                 ConflictPolicy::Skip => report.skip_data.push(conflict),

@@ -1,0 +1,219 @@
+//! The admin API that imports the users, roles and permissions of Nacos.
+//!
+//! An import only creates. It changes neither an existing user nor the permissions of an existing
+//! role, so it never widens anyone's access.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use diwan_core_auth::{
+    Permission, Principal, Role, Scope, UserChange, UserStore as _, Users, is_bcrypt_hash,
+    random_token,
+};
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::config::{
+    AccountImport, AccountImportReport, ConfigImportQuery, ImportOutcome, ImportedRole,
+    ImportedUser,
+};
+use diwan_wire_admin::namespaces::TransferStatus;
+use diwan_wire_admin::server::{ApiRequest, Reply};
+
+use crate::api::users::validate_name;
+use crate::api::{Configuration, FormatCheck, UnconfirmedRead};
+use crate::state::{Command, CommandResult};
+
+fn omitted(status: TransferStatus, reason: impl ToString) -> ImportOutcome {
+    ImportOutcome {
+        status,
+        omissions: vec![reason.to_string()],
+        ..ImportOutcome::default()
+    }
+}
+
+fn existing_user_outcome() -> ImportOutcome {
+    omitted(
+        TransferStatus::Conflict,
+        "the user exists, and keeps the present password and permissions",
+    )
+}
+
+fn plan_user(stored: &Users, user: &ImportedUser) -> ImportOutcome {
+    if let Err(error) = validate_name(&user.name) {
+        return omitted(TransferStatus::Invalid, error);
+    }
+
+    match stored.get(&user.name) {
+        Some(existing)
+            if existing.password == user.password_hash
+                && (!user.admin || existing.role() == Some(Role::Admin)) =>
+        {
+            ImportOutcome {
+                status: TransferStatus::Same,
+                ..ImportOutcome::default()
+            }
+        }
+        Some(_) => existing_user_outcome(),
+        None if !is_bcrypt_hash(&user.password_hash) => omitted(
+            TransferStatus::Invalid,
+            "the password is not a bcrypt hash with a cost of at most 14",
+        ),
+        None => ImportOutcome {
+            written: true,
+            ..ImportOutcome::default()
+        },
+    }
+}
+
+/// Returns the outcome of a role, and adds its changes to `changes`. Only the users in `created`
+/// may become members.
+fn plan_role(
+    stored: &Users,
+    created: &BTreeSet<&str>,
+    role: &ImportedRole,
+    changes: &mut Vec<UserChange>,
+) -> ImportOutcome {
+    if let Err(error) = validate_name(&role.name) {
+        return omitted(TransferStatus::Invalid, error);
+    }
+
+    let mut outcome = ImportOutcome::default();
+    let mut permissions = BTreeSet::new();
+    for imported in &role.permissions {
+        let permission = Permission {
+            resource: imported.resource.clone(),
+            action: imported.action.clone(),
+        };
+        match permission.validate() {
+            Ok(()) => _ = permissions.insert(permission),
+            Err(error) => {
+                let resource = &imported.resource;
+                outcome
+                    .omissions
+                    .push(format!("the permission for {resource}: {error}"));
+            }
+        }
+    }
+
+    let existing = stored.named_roles().get(&role.name);
+    if existing.is_some_and(|existing| existing.permissions != permissions) {
+        let reason = "a role with this name has other permissions, so it gets no new members";
+        return omitted(TransferStatus::Conflict, reason);
+    }
+
+    let mut has_new_members = false;
+    for name in &role.members {
+        if created.contains(&**name) {
+            has_new_members = true;
+            changes.push(UserChange::Assign {
+                role: role.name.clone(),
+                name: name.clone(),
+            });
+        } else if existing.is_none_or(|existing| !existing.members.contains(name)) {
+            let omission =
+                format!("the member {name}, because this import does not create the user");
+            outcome.omissions.push(omission);
+        }
+    }
+
+    if existing.is_some() {
+        outcome.status = TransferStatus::Same;
+    } else if has_new_members {
+        outcome.written = true;
+        outcome.parts_written = permissions.len();
+        let permit = |permission| UserChange::Permit(role.name.clone(), permission);
+        changes.extend(permissions.into_iter().map(permit));
+    } else {
+        let omission = "the role and its permissions, because it has no imported member";
+        outcome.omissions.push(omission.to_owned());
+    }
+    outcome
+}
+
+async fn commit_changes(
+    configuration: &Configuration,
+    caller: &Principal,
+    changes: impl Iterator<Item = UserChange>,
+) -> Result<Vec<CommandResult>, ApiError> {
+    let check =
+        |change| configuration.check_change(caller, Command::Users(change), FormatCheck::Skip);
+    let commands = changes.map(check).collect::<Result<_, _>>()?;
+    Ok(configuration.commit_all(commands).await?)
+}
+
+fn has_duplicates<'a>(mut names: impl Iterator<Item = &'a String>) -> bool {
+    let mut seen = BTreeSet::new();
+    names.any(|name| !seen.insert(name))
+}
+
+pub(super) async fn import_accounts(
+    configuration: Configuration,
+    call: ApiRequest,
+) -> Reply<AccountImportReport> {
+    let caller = call.extension::<Principal>()?;
+    caller.write(Scope::Users)?;
+    let ConfigImportQuery { dry_run, .. } = call.query()?;
+    let AccountImport { users, roles } = call.json()?;
+    if has_duplicates(users.iter().map(|user| &user.name))
+        || has_duplicates(roles.iter().map(|role| &role.name))
+    {
+        return Err(ApiError::invalid(
+            "two users or two roles have the same name",
+        ));
+    }
+
+    // An outdated copy could lack a role, whose members would then gain permissions.
+    if !configuration.is_ready().await {
+        return Err(ApiError::unavailable(UnconfirmedRead));
+    }
+    configuration.require_import_support().await?;
+
+    let stored = configuration.store.users();
+    let mut outcomes = Vec::from_iter(users.iter().map(|user| plan_user(&stored, user)));
+
+    // The users are created first, so that one whose name is taken meanwhile gets no rights.
+    if !dry_run {
+        let new_indexes = Vec::from_iter((0..users.len()).filter(|index| outcomes[*index].written));
+        let creations = Vec::from_iter(new_indexes.iter().map(|index| UserChange::Create {
+            name: users[*index].name.clone(),
+            password: users[*index].password_hash.clone(),
+            secret: random_token(),
+        }));
+        let results = commit_changes(&configuration, caller, creations.into_iter()).await?;
+        for (index, result) in new_indexes.into_iter().zip(results) {
+            if result.is_err() {
+                outcomes[index] = existing_user_outcome();
+            }
+        }
+    }
+
+    let mut created = BTreeSet::new();
+    let mut changes = Vec::new();
+    for (user, outcome) in users.iter().zip(&outcomes) {
+        if outcome.written {
+            created.insert(&*user.name);
+            changes.extend(user.admin.then(|| UserChange::Put {
+                name: user.name.clone(),
+                password: None,
+                is_admin: true,
+                role: None,
+                namespaces: None,
+                secret: random_token(),
+            }));
+        }
+    }
+
+    let stored = configuration.store.users();
+    let plan = |role| plan_role(&stored, &created, role, &mut changes);
+    let role_outcomes = roles.iter().map(plan).collect();
+    if !dry_run {
+        let results = commit_changes(&configuration, caller, changes.into_iter()).await?;
+        if let Some(error) = results.into_iter().find_map(Result::err) {
+            return Err(crate::api::ChangeError::from(error).into());
+        }
+    }
+
+    Ok(Json(AccountImportReport {
+        users: outcomes,
+        roles: role_outcomes,
+    }))
+}
