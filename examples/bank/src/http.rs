@@ -76,6 +76,21 @@ impl JsonClient {
         path: &str,
         body: Vec<u8>,
     ) -> io::Result<(StatusCode, Bytes)> {
+        if diwan::trace::current().is_none() {
+            return self.exchange(method, path, body).await;
+        }
+
+        // A receiver derives its span's ID from the sender's, so each request needs its own span.
+        let name = format!("HTTP {method}");
+        diwan::trace::traced(name, self.exchange(method, path, body), Result::is_err).await
+    }
+
+    async fn exchange(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> io::Result<(StatusCode, Bytes)> {
         let mut request = Request::builder()
             .method(method)
             .uri(path)
