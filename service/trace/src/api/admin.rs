@@ -19,7 +19,7 @@ use diwan_wire_admin::{ApiError, Period, Reason};
 use diwan_wire_otlp::{KeyValue, from_hex, to_hex};
 use serde_json::{Map, Value};
 
-use super::jaeger::LIMIT_MAX;
+use super::jaeger::{LIMIT_MAX, add_tag_conditions};
 use super::loading::{LoadedTrace, memory_error_status, write_json};
 use super::times::parse_duration_ns;
 use super::{IngestProtocol, TraceService};
@@ -229,10 +229,15 @@ fn last_ns(ms: u64) -> u64 {
     ms.saturating_mul(1_000_000).saturating_add(999_999)
 }
 
-/// Adds a condition. The search for a transaction also finds the spans that have only its header.
+/// Adds a condition. An equality also matches the tags that Jaeger derives from a span's fields,
+/// such as `error`. The search for a transaction also finds the spans that have only its header.
 fn add_condition(query: &mut SpanQuery, condition: Condition) {
-    if condition.key != XID_ATTRIBUTE || condition.comparison != Comparison::Equal {
+    if condition.comparison != Comparison::Equal {
         query.conditions.push(condition);
+        return;
+    }
+    if condition.key != XID_ATTRIBUTE {
+        add_tag_conditions(query, [(condition.key, condition.value)]);
         return;
     }
 
