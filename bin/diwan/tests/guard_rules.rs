@@ -388,3 +388,52 @@ fn an_import_changes_nothing_unless_all_sources_agree() {
     let expected = json!({"flow": [flow_rules(5)[0], shadow], "degrade": degrade_rules(1)});
     assert_eq!(node.run_json("guard rules get shop"), expected);
 }
+
+#[test]
+fn adding_a_rule_never_removes_another() {
+    let node = Fixture::start();
+    node.server.wait_for_upgrade();
+    let add = "guard rules add shop";
+    let take_over = "guard rules add shop --take-over";
+    let rule = |resource: &str| json!({"resource": resource, "count": 5});
+    let assert_rejected = |command: &str, reason: &str| {
+        let (code, _, error) = node.run_with_file(command, json!([rule("new")]));
+        assert!(code == 1 && error.contains(reason), "{command}: {error}");
+        assert_eq!(node.run_json("guard rules get shop"), Value::Null);
+    };
+    assert_rejected(add, "own flow rules are unknown");
+
+    let java = MockJavaApplication::start();
+    let other = MockJavaApplication::start();
+    java.load(json!({"flow": [rule("own")]}));
+    node.send_heartbeat(&java);
+    assert_rejected(add, "from another source");
+    node.send_heartbeat(&other);
+    assert_rejected(take_over, "different flow rules");
+    other.load(json!({BROKEN: []}));
+    assert_rejected(take_over, "cannot read the flow rules");
+
+    other.load(java.rules());
+    node.run_with_file_ok(take_over, json!([rule("new")]));
+    for _ in 0..2 {
+        node.run_with_file_ok(
+            add,
+            json!({"flow": [rule("next")], "degrade": degrade_rules(1)}),
+        );
+    }
+    let expected =
+        json!({"flow": [rule("own"), rule("new"), rule("next")], "degrade": degrade_rules(1)});
+    node.wait_for_delivery(&java, expected);
+}
+
+#[test]
+fn replacing_an_applications_own_rules_names_them() {
+    let node = Fixture::start();
+    let java = MockJavaApplication::start();
+    java.load(json!({"flow": [{"resource": "refund", "count": 2}]}));
+    node.send_heartbeat(&java);
+
+    let (code, _, warning) = node.run_with_file("guard rules put shop", flow_rules(5));
+    assert!(code == 0 && warning.contains("refund"), "{warning}");
+    node.wait_for_delivery(&java, json!({"flow": flow_rules(5)}));
+}

@@ -10,6 +10,12 @@ export interface AccessKey {
 /** The role whose clients use an access key. */
 export type AccessKeyKind = "mq" | "registry" | "config";
 
+/** The outcomes, in the order of the request. */
+export interface AccountImportReport {
+  users: ImportOutcome[];
+  roles: ImportOutcome[];
+}
+
 /** A pending or firing alert. Times are in milliseconds since the Unix epoch. */
 export interface ActiveAlert {
   labels: Record<string, string>;
@@ -215,6 +221,12 @@ export interface ClusterStatus {
   groups: ClusterGroup[];
 }
 
+/** The outcomes, in the order of the request. */
+export interface ConfigImportReport {
+  namespaces: ImportOutcome[];
+  items: ImportOutcome[];
+}
+
 export interface ConfigItem {
   /** Full name of the item: `NAMESPACE/GROUP/DATA-ID`. */
   name: string;
@@ -258,6 +270,8 @@ export interface ConsumerGroup {
 export interface ConsumerGroupDetails {
   name: string;
   config: ConsumerGroupSettings;
+  /** The value for `expected_version`. */
+  version: number;
   members: string[];
   queues: QueueProgress[];
   lag: number;
@@ -421,6 +435,8 @@ export interface Endpoint {
   edited: boolean;
   /** The keys of `metadata` that an operator has set. */
   edited_metadata: Record<string, string>;
+  /** The value for `expected_version`. It changes with an operator's edits, not with the health. */
+  version: number;
 }
 
 export interface EndpointList {
@@ -634,6 +650,16 @@ export interface HalfMessageList {
   total: number | null;
 }
 
+/** The check of a cluster's persistent instances. */
+export interface HealthCheck {
+  /** Nacos' `healthChecker`: `type` is `TCP`, `HTTP` or `NONE`. `HTTP` also has `path`, `headers` */
+  checker: unknown;
+  /** The port to check. 0 selects each instance's own port. */
+  port: number;
+  /** The value for `expected_version` in a change of this check. */
+  version: number;
+}
+
 /** The user who is logged in. */
 export interface Identity {
   name: string | null;
@@ -650,6 +676,22 @@ export interface IgnoredKey {
   key: string;
   /** The behaviour that applies instead, or the setting that replaces the key. */
   advice: string;
+}
+
+/** The result of an import for one object. In a dry run, it is the predicted result. */
+export interface ImportOutcome {
+  status: TransferStatus;
+  written: boolean;
+  /** The number of previous releases that were written. */
+  earlier_written: number;
+  /** The number of gray releases or permissions that were written. */
+  parts_written: number;
+  /** The reason why the object is invalid. */
+  error: string | null;
+  /** The parts of the object that were not written, each with the reason. */
+  omissions: string[];
+  /** The reason why an application may fail to load the content. */
+  warning: string | null;
 }
 
 /** A job of XXL-JOB. `PUT` also accepts this type. */
@@ -707,6 +749,19 @@ export interface InstanceList {
   more: boolean;
   total: number | null;
   service: string;
+}
+
+/** The rules that a Java instance enforces now, whatever their source. */
+export interface InstanceRules {
+  ip: string;
+  /** The port of Sentinel's command API. */
+  port: number;
+  /** The rules by kind, as Sentinel reports them: in any order, and with all defaults. */
+  rules: Record<string, unknown[]>;
+  /** The names of the resources that the instance has seen, including idle ones. */
+  resources: string[];
+  /** The reason why the rules could not be read. */
+  error: string | null;
 }
 
 export interface InstanceView {
@@ -1296,6 +1351,12 @@ export interface ProxyStatusList {
   total: number | null;
 }
 
+export interface PublishResponse {
+  revision: number;
+  /** The reason why an application may fail to load the published content. */
+  warning?: SyntaxProblem | null;
+}
+
 export interface PushSwitch {
   /** State of the push switch: `open` or `closed`. */
   push: string;
@@ -1468,6 +1529,12 @@ export interface ReceiverStatus {
   name: string;
   kind: ReceiverKind;
   selector: string | null;
+  /** The addresses of the kind `email`. */
+  to: string[];
+  repeat_ms: number | null;
+  skip_resolved: boolean;
+  /** The value for `expected_version`. */
+  version: number;
   /** Number of alerts in the messages that are due and not yet delivered. */
   queued: number;
   delivery: ReceiverDelivery;
@@ -1637,12 +1704,6 @@ export interface RuleCheck {
   errors: RuleProblem[];
   /** Unknown fields and duplicate flow IDs, which do not make a rule invalid. */
   warnings: RuleProblem[];
-}
-
-/** A file with recording and alerting rules. */
-export interface RuleFile {
-  /** The YAML text, in the format of Prometheus. */
-  text: string;
 }
 
 export interface RuleGroup {
@@ -1824,6 +1885,8 @@ export interface SagaDefinition {
   number: number;
   /** The `Version` of each stored definition with this name, the oldest first. */
   versions: string[];
+  /** The value for `expected_version`, which identifies the newest definition with this name. */
+  latest_version: number;
 }
 
 /** A saga without its history. */
@@ -2029,6 +2092,16 @@ export interface ServiceList {
   total: number | null;
 }
 
+/** The settings of a service in Nacos' terms. */
+export interface ServiceProtection {
+  /** If at most this fraction of the instances is healthy, clients receive all instances. */
+  protect_threshold: number;
+  /** The value for `expected_version` in a change of the threshold. */
+  version: number;
+  /** The health check of each cluster that has instances. */
+  clusters: Record<string, HealthCheck>;
+}
+
 export interface ServiceSize {
   spans: number;
   bytes: number;
@@ -2197,6 +2270,8 @@ export interface SubscriberView {
 export interface SyntaxCheck {
   /** The first syntax error. Null if the content is valid or its format has no check. */
   error: SyntaxProblem | null;
+  /** A problem that does not prevent a publish, but on which Spring fails, such as a duplicate */
+  warning?: SyntaxProblem | null;
 }
 
 /** A syntax error. Lines and columns are numbered from 1. */
@@ -2236,6 +2311,8 @@ export interface Topic {
 export interface TopicDetails {
   name: string;
   config: TopicSettings;
+  /** The value for `expected_version`. */
+  version: number;
   /** The retention time of topics that have none of their own, from `mq.keep_hours`. */
   default_keep_hours: number;
   queues: TopicQueue[];
@@ -2345,6 +2422,8 @@ export interface TransferEntry {
   written: boolean;
   /** The reason why the entry is invalid. */
   error: string | null;
+  /** The reason why an application may fail to load the content, which is copied nevertheless. */
+  warning?: string | null;
 }
 
 /** The result of an import or a clone. */
@@ -2398,6 +2477,14 @@ export interface UserList {
 }
 
 export type UserRole = "viewer" | "operator" | "admin";
+
+/** A stored rule file. */
+export interface VersionedRuleFile {
+  /** The YAML text, in the format of Prometheus. */
+  text: string;
+  /** The value for `expected_version`. */
+  version: number;
+}
 
 /** A client that watches an item. */
 export interface Watcher {
@@ -2477,6 +2564,6 @@ export interface WorkflowVersionList {
 /** Response to a change of rules. */
 export interface WrittenRules {
   revision: number;
-  /** Unknown fields of cluster rules, and overridden rules of the configuration store. */
+  /** Unknown fields of cluster rules, overridden rules of the configuration store, and the */
   warnings?: string[];
 }

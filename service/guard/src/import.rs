@@ -156,7 +156,7 @@ impl RuleImport {
     }
 }
 
-async fn fetch_rules(address: &str, kind: RuleKind) -> Result<Vec<Json>, ImportError> {
+pub(crate) async fn fetch_rules(address: &str, kind: RuleKind) -> Result<Vec<Json>, ImportError> {
     match CommandCentre::new(address).fetch_rules(kind).await {
         // Every application supports flow rules. Other kinds can be in optional modules.
         Err(CommandError::Unsupported) if kind != RuleKind::Flow => Ok(Vec::new()),

@@ -12,6 +12,17 @@ pub struct RuleFile {
     pub text: String,
 }
 
+/// A stored rule file.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct VersionedRuleFile {
+    /// The YAML text, in the format of Prometheus.
+    pub text: String,
+    /// The value for `expected_version`.
+    pub version: u64,
+}
+
 /// The report that the leader sends to the other nodes. The lists of the API are parts of it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -238,6 +249,14 @@ pub struct ReceiverSettings {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
+pub struct PartialQuery {
+    /// Keeps the stored value of each field that the body omits. Null removes an optional value.
+    pub partial: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
 pub struct ReceiverList {
     pub receivers: Vec<ReceiverStatus>,
     /// The reasons why the list may be outdated.
@@ -251,6 +270,12 @@ pub struct ReceiverStatus {
     pub name: String,
     pub kind: ReceiverKind,
     pub selector: Option<String>,
+    /// The addresses of the kind `email`.
+    pub to: Vec<String>,
+    pub repeat_ms: Option<u64>,
+    pub skip_resolved: bool,
+    /// The value for `expected_version`.
+    pub version: u64,
     /// Number of alerts in the messages that are due and not yet delivered.
     pub queued: u64,
     pub delivery: Delivery,

@@ -63,6 +63,8 @@ pub struct Endpoint {
     pub edited: bool,
     /// The keys of `metadata` that an operator has set.
     pub edited_metadata: BTreeMap<String, String>,
+    /// The value for `expected_version`. It changes with an operator's edits, not with the health.
+    pub version: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -142,4 +144,49 @@ pub struct CallException {
     /// The Java class and the message.
     pub message: String,
     pub stack: Vec<String>,
+}
+
+/// The settings of a service in Nacos' terms.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ServiceProtection {
+    /// If at most this fraction of the instances is healthy, clients receive all instances.
+    pub protect_threshold: f64,
+    /// The value for `expected_version` in a change of the threshold.
+    pub version: u64,
+    /// The health check of each cluster that has instances.
+    pub clusters: BTreeMap<String, HealthCheck>,
+}
+
+/// The check of a cluster's persistent instances.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct HealthCheck {
+    /// Nacos' `healthChecker`: `type` is `TCP`, `HTTP` or `NONE`. `HTTP` also has `path`, `headers`
+    /// and `expectedResponseCode`.
+    pub checker: Value,
+    /// The port to check. 0 selects each instance's own port.
+    pub port: u16,
+    /// The value for `expected_version` in a change of this check.
+    pub version: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct PutProtection {
+    /// A fraction from 0 to 1. If omitted, it keeps its value.
+    pub protect_threshold: Option<f64>,
+}
+
+/// A change of a cluster's health check. Omitted fields keep their values.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PutHealthCheck {
+    pub cluster: String,
+    pub checker: Option<Value>,
+    pub port: Option<u16>,
 }

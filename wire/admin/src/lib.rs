@@ -36,12 +36,14 @@ pub mod server;
 mod sorting;
 pub mod tx;
 pub mod users;
+mod version;
 
 use serde::{Deserialize, Serialize};
 
 pub use error::{ApiError, ErrorCode, Reason};
 pub use paging::{ListQuery, Page, Period, Rows, TOTAL_HEADER};
 pub use sorting::{SortField, SortKey, SortOrder, SortQuery};
+pub use version::{VersionQuery, content_version};
 
 /// The response header that explains why the data may be out of date or incomplete.
 pub const STALE_HEADER: &str = "diwan-stale";

@@ -61,6 +61,8 @@ pub struct TopicQueue {
 pub struct TopicDetails {
     pub name: String,
     pub config: TopicSettings,
+    /// The value for `expected_version`.
+    pub version: u64,
     /// The retention time of topics that have none of their own, from `mq.keep_hours`.
     pub default_keep_hours: u64,
     pub queues: Vec<TopicQueue>,
@@ -142,6 +144,8 @@ pub struct QueueProgress {
 pub struct ConsumerGroupDetails {
     pub name: String,
     pub config: ConsumerGroupSettings,
+    /// The value for `expected_version`.
+    pub version: u64,
     pub members: Vec<String>,
     pub queues: Vec<QueueProgress>,
     pub lag: u64,

@@ -181,7 +181,8 @@ pub struct PutRules {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WrittenRules {
     pub revision: u64,
-    /// Unknown fields of cluster rules, and overridden rules of the configuration store.
+    /// Unknown fields of cluster rules, overridden rules of the configuration store, and the
+    /// application's own rules that the change replaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -372,4 +373,29 @@ pub struct ApplicationRules<Rule = Value> {
     pub rules: RuleSet<Rule>,
     pub revision: u64,
     pub changed_ms: u64,
+}
+
+/// The rules that a Java instance enforces now, whatever their source.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct InstanceRules {
+    pub ip: String,
+    /// The port of Sentinel's command API.
+    pub port: u16,
+    /// The rules by kind, as Sentinel reports them: in any order, and with all defaults.
+    pub rules: RuleSet,
+    /// The names of the resources that the instance has seen, including idle ones.
+    pub resources: Vec<String>,
+    /// The reason why the rules could not be read.
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct AddRulesQuery {
+    /// Lets the node manage a kind that the application gets from another source, or whose current
+    /// rules are unknown because no instance is running. The instances' rules are copied.
+    pub take_over: bool,
 }

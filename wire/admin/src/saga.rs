@@ -220,6 +220,8 @@ pub struct SagaDefinition {
     pub number: usize,
     /// The `Version` of each stored definition with this name, the oldest first.
     pub versions: Vec<String>,
+    /// The value for `expected_version`, which identifies the newest definition with this name.
+    pub latest_version: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ mod services;
 mod showcase;
 mod traces;
 mod traffic;
+mod versions;
 
 use diwan_testkit::{Node, free_host};
 use serde_json::Value;

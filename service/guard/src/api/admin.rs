@@ -15,7 +15,9 @@ use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision};
 use diwan_wire_sentinel::rules::plain_list;
 use serde_json::Value;
 
-use super::{ChangeError, Leadership, Quota, SUBMIT_TIMEOUT, admin_lists, now_ms, try_rules};
+use super::{
+    ChangeError, Leadership, Quota, SUBMIT_TIMEOUT, admin_lists, enforced, now_ms, try_rules,
+};
 use crate::state::{Command, Namespace, Quotas, Rejection, RuleText, StoredRuleKind};
 
 impl Quota {
@@ -26,6 +28,8 @@ impl Quota {
             .bind(routes::LIST_RULES, list_rules)
             .bind(routes::GET_RULES, get_rules)
             .bind(routes::PUT_RULES, put_rules)
+            .bind(routes::ADD_RULES, enforced::add_rules)
+            .bind(routes::LIST_ENFORCED_RULES, enforced::list_enforced_rules)
             .bind(routes::ROLL_BACK_RULES, roll_back_rules)
             .bind(routes::CHECK_RULES, try_rules::check_rules)
             .bind(routes::REPLAY_CALLS, try_rules::replay_calls)
@@ -205,7 +209,7 @@ fn parse_json_object<T: serde::de::DeserializeOwned>(call: &ApiRequest) -> Resul
 }
 
 /// Fails unless all nodes can apply [`Command::RulesIf`].
-async fn require_upgrade(quota: &Quota) -> Result<(), ApiError> {
+pub(super) async fn require_upgrade(quota: &Quota) -> Result<(), ApiError> {
     if !quota.with_rules(Quotas::is_upgraded) {
         // The state machine learns the log's version only when it applies a command.
         quota.submit_change(Command::Tick).await?;
@@ -250,11 +254,10 @@ async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
             quota.validate_cluster_rules(namespace, kind, rules, &mut warnings)?,
         ));
     }
-    changes.extend(
-        request
-            .local
-            .map(|local| (StoredRuleKind::Local, vec![(&local).into()])),
-    );
+    if let Some(local) = &request.local {
+        warnings.extend(enforced::describe_replaced_rules(&quota, namespace, local).await);
+        changes.push((StoredRuleKind::Local, vec![local.into()]));
+    }
 
     if changes.is_empty() {
         return Err(ApiError::invalid(

@@ -21,7 +21,7 @@ use crate::state::{Namespace, RuleText, StoredRuleKind};
 /// milliseconds.
 const HANDOVER_MS: u64 = 60_000;
 
-type RulesByKind = BTreeMap<RuleKind, Vec<Json>>;
+pub(super) type RulesByKind = BTreeMap<RuleKind, Vec<Json>>;
 
 /// The result of the latest delivery to one application instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ fn hash_rules(rules: &[Json]) -> u64 {
 
 /// Returns the local rules without the shadow rules, which Java would enforce. A kind that has only
 /// shadow rules counts as absent.
-fn enforced_rules(rules: &BTreeMap<StoredRuleKind, Vec<RuleText>>) -> RulesByKind {
+pub(super) fn enforced_rules(rules: &BTreeMap<StoredRuleKind, Vec<RuleText>>) -> RulesByKind {
     let local = rules
         .get(&StoredRuleKind::Local)
         .and_then(|local| local.first());

@@ -6,6 +6,7 @@ mod admin_lists;
 mod applications;
 mod commands;
 mod delivery;
+mod enforced;
 mod general;
 mod java;
 mod leadership;

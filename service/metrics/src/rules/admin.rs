@@ -5,21 +5,25 @@ use std::time::Duration;
 use axum::{Json, Router};
 use diwan_service_role::Alarm;
 use diwan_wire_admin::alerts::{
-    ReceiverList, ReceiverSettings, RuleFile, RuleList, RulesReport, TestResult,
+    PartialQuery, ReceiverList, ReceiverSettings, RuleFile, RuleList, RulesReport, TestResult,
+    VersionedRuleFile,
 };
 use diwan_wire_admin::routes::{alerts as routes, metrics as store_routes};
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
-use diwan_wire_admin::{ApiError, ErrorCode, Revision};
+use diwan_wire_admin::{ApiError, ErrorCode, Revision, VersionQuery, content_version};
+use serde_json::{Map, Value, json};
 
 use super::catalog::{BUILTIN, BUILTIN_TEXT, is_builtin};
 use super::notification_log::addresses_of;
 use super::notify::receiver::Receiver;
 use super::notify::standalone_alert;
-use super::state::{Command, Notification, Rejection, RulesLedger, StoredFile};
+use super::state::{Command, Notification, Rejection, RulesLedger, StoredFile, StoredReceiver};
 use super::{RuleError, check_rule_file, lists, prometheus_file, silences};
 use crate::Metrics;
 
 const NAME_BYTES_MAX: usize = 128;
+/// Maximum number of attempts of a change while other requests change the settings too.
+const ATTEMPTS_MAX: usize = 20;
 /// Maximum wait for the leader's confirmation that this node's copy of the log is current.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -92,6 +96,29 @@ pub(super) async fn submit_change(metrics: &Metrics, command: Command) -> Reply<
     }))
 }
 
+/// Submits the command that `prepare` derives from the ledger, unless the ledger has changed in
+/// between. In that case, it calls `prepare` again.
+async fn submit_derived_change(
+    metrics: &Metrics,
+    prepare: &(dyn Fn(&RulesLedger) -> Result<Command, ApiError> + Sync),
+) -> Reply<Revision> {
+    let host = &metrics.rules.member()?.host;
+    for _ in 0..ATTEMPTS_MAX {
+        host.read_barrier(READ_TIMEOUT).await;
+        let ledger = host.state().lock().clone();
+        let command = Command::AtRevision(ledger.revision, Box::new(prepare(&ledger)?));
+
+        match metrics.rules.submit(command).await {
+            Err(RuleError::Rejected(Rejection::Changed)) => {}
+            Err(RuleError::Rejected(Rejection::NeedsUpgrade)) => {
+                return Err(ApiError::not_upgraded());
+            }
+            result => return Ok(Json(Revision { revision: result? })),
+        }
+    }
+    Err(RuleError::Rejected(Rejection::Changed).into())
+}
+
 /// Looks up an item in this node's copy of the log. Without a leader, the copy can be outdated.
 pub(super) async fn find_in_ledger<T>(
     metrics: &Metrics,
@@ -131,7 +158,7 @@ async fn list_receivers(metrics: Metrics, _: ApiRequest) -> Reply<ReceiverList> 
     }))
 }
 
-async fn get_file(metrics: Metrics, call: ApiRequest) -> Reply<RuleFile> {
+async fn get_file(metrics: Metrics, call: ApiRequest) -> Reply<VersionedRuleFile> {
     let text = match &*validated_name(&call)? {
         BUILTIN => BUILTIN_TEXT.to_owned(),
         name => {
@@ -141,7 +168,8 @@ async fn get_file(metrics: Metrics, call: ApiRequest) -> Reply<RuleFile> {
             .await?
         }
     };
-    Ok(Json(RuleFile { text }))
+    let version = content_version(&text);
+    Ok(Json(VersionedRuleFile { text, version }))
 }
 
 async fn put_file(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
@@ -158,14 +186,24 @@ async fn put_file(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
         .map_err(ApiError::internal)?
         .map_err(|reason| ApiError::invalid(format!("rule file {name}: {reason}")))?;
 
-    submit_change(
-        &metrics,
-        Command::File {
-            name,
-            file: Some(file),
-        },
-    )
-    .await
+    let command = Command::File {
+        name: name.clone(),
+        file: Some(file),
+    };
+    let expected = call.query::<VersionQuery>()?;
+    if expected.expected_version.is_none() {
+        return submit_change(&metrics, command).await;
+    }
+
+    let prepare = |ledger: &RulesLedger| {
+        let current = ledger
+            .files
+            .get(&name)
+            .map(|file| content_version(&file.text));
+        expected.check("rule file", &name, current)?;
+        Ok(command.clone())
+    };
+    submit_derived_change(&metrics, &prepare).await
 }
 
 async fn delete_file(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
@@ -197,7 +235,11 @@ async fn enable_alert(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
     set_disabled(&metrics, &call, false).await
 }
 
-async fn put_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
+/// Parses the settings of a receiver. Fields that `body` omits are taken from `stored`.
+fn parse_receiver(
+    body: &[u8],
+    stored: Option<&ReceiverSettings>,
+) -> Result<ReceiverSettings, ApiError> {
     // The parser's message could quote a credential.
     let invalid_body = |error: serde_json::Error| {
         ApiError::invalid(format!(
@@ -206,23 +248,47 @@ async fn put_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
             error.column()
         ))
     };
+    let Some(stored) = stored else {
+        return serde_json::from_slice(body).map_err(invalid_body);
+    };
 
+    let mut settings = json!(stored);
+    for (field, value) in
+        serde_json::from_slice::<Map<String, Value>>(body).map_err(invalid_body)?
+    {
+        settings[field] = value;
+    }
+    serde_json::from_slice(settings.to_string().as_bytes())
+        .map_err(|_| ApiError::invalid("a field of the receiver has the wrong type"))
+}
+
+async fn put_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
     let name = validated_name(&call)?;
-    let settings = serde_json::from_slice::<ReceiverSettings>(&call.body).map_err(invalid_body)?;
+    let expected = call.query::<VersionQuery>()?;
+    let PartialQuery { partial } = call.query()?;
 
-    // The receiver is built only to validate the settings, which needs the member's mailer.
-    metrics.rules.member()?;
-    Receiver::new(&name, settings.clone(), metrics.notification_context())
-        .map_err(ApiError::invalid)?;
+    let build_command = |stored: Option<&ReceiverSettings>| -> Result<Command, ApiError> {
+        let settings = parse_receiver(&call.body, stored)?;
 
-    submit_change(
-        &metrics,
-        Command::Receiver {
-            name,
+        // The receiver is built only to validate the settings, which needs the member's mailer.
+        metrics.rules.member()?;
+        Receiver::new(&name, settings.clone(), metrics.notification_context())
+            .map_err(ApiError::invalid)?;
+        Ok(Command::Receiver {
+            name: name.clone(),
             settings: Some(settings),
-        },
-    )
-    .await
+        })
+    };
+    if expected.expected_version.is_none() && !partial {
+        return submit_change(&metrics, build_command(None)?).await;
+    }
+
+    let prepare = |ledger: &RulesLedger| {
+        let stored = ledger.receivers.get(&name);
+        expected.check("receiver", &name, stored.map(StoredReceiver::version))?;
+        build_command(stored.filter(|_| partial).map(|stored| &stored.settings))
+    };
+    submit_derived_change(&metrics, &prepare).await
 }
 
 async fn delete_receiver(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {

@@ -242,9 +242,15 @@ impl Rules {
 
         // A leader of an earlier release would drop such a command without a response. A new cluster
         // needs a moment to agree on its version.
-        let is_upgraded = || host.state().lock().is_upgraded;
+        let is_supported = || {
+            let ledger = host.state().lock();
+            match command {
+                Command::AtRevision(..) => ledger.log_version >= state::CONDITIONS_VERSION,
+                _ => ledger.is_upgraded || !command.needs_upgrade(),
+            }
+        };
         let deadline = tokio::time::Instant::now() + SUBMIT_TIMEOUT;
-        while command.needs_upgrade() && !is_upgraded() {
+        while !is_supported() {
             if tokio::time::Instant::now() > deadline {
                 return Err(Rejection::NeedsUpgrade.into());
             }

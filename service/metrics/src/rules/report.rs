@@ -128,6 +128,10 @@ impl Metrics {
                     name: name.clone(),
                     kind: it.settings.kind,
                     selector: it.settings.selector.clone(),
+                    to: it.settings.to.clone(),
+                    repeat_ms: it.settings.repeat_ms,
+                    skip_resolved: it.settings.skip_resolved,
+                    version: it.version(),
                     queued: ledger.queued_from(it.position).len() as u64,
                     delivery: Default::default(),
                 }));

@@ -21,6 +21,8 @@ use super::notification_log::{NotifiedGroup, SentGroup};
 /// The version of the log that adds silences, email, `prometheus.yml`, and notifications from the
 /// state of a group.
 const GROUP_STATE_VERSION: u32 = 2;
+/// The version of the log that adds [`Command::AtRevision`] and the revisions of receivers.
+pub(super) const CONDITIONS_VERSION: u32 = 3;
 const FILES_MAX: usize = 100;
 const SILENCES_MAX: usize = 1_000;
 /// The time for which an expired silence stays listed, as in Alertmanager.
@@ -124,6 +126,16 @@ pub(super) struct StoredReceiver {
     /// The positions that email addresses have reached in the queue. `position` is the lowest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) address_positions: BTreeMap<String, u64>,
+    /// The revision that last changed the settings, from [`CONDITIONS_VERSION`] on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
+}
+
+impl StoredReceiver {
+    /// Returns the version for the admin API. A hash of the settings would expose their secrets.
+    pub(super) fn version(&self) -> u64 {
+        self.revision.unwrap_or(0) + 1
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -168,6 +180,8 @@ pub(super) enum Command {
     DeleteSilence(u64),
     /// Stores `prometheus.yml`, or deletes it.
     PrometheusFile(Option<StoredPrometheusFile>),
+    /// Applies a command only if the ledger still has this revision.
+    AtRevision(u64, Box<Command>),
     /// Changes nothing by itself, but lets the state notice a new version of the log.
     Tick,
 }
@@ -223,6 +237,8 @@ pub(super) enum Rejection {
     NotFound(String),
     #[error("the leader or the rules have changed during the evaluation")]
     Outdated,
+    #[error("the settings were changed in the meantime")]
+    Changed,
     #[error("this feature is available once all nodes have been upgraded")]
     NeedsUpgrade,
 }
@@ -254,6 +270,9 @@ pub(super) struct RulesLedger {
     /// Whether the log has reached [`GROUP_STATE_VERSION`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_upgraded: bool,
+    /// The log's version at the last command. It is 0 until the first command after a restore.
+    #[serde(skip)]
+    pub(super) log_version: u32,
 }
 
 fn check_limit(count: usize, limit: usize, description: &str) -> Result<(), Rejection> {
@@ -326,6 +345,7 @@ impl RulesLedger {
         check_limit(self.receivers.len() + added, RECEIVERS_MAX, "receivers")?;
 
         let position = self.queue_end();
+        let revision = (self.log_version >= CONDITIONS_VERSION).then_some(self.revision + 1);
         let receiver = self
             .receivers
             .entry(name)
@@ -335,11 +355,13 @@ impl RulesLedger {
                 repeated_ms: None,
                 notified: BTreeMap::new(),
                 address_positions: BTreeMap::new(),
+                revision,
             });
 
         // The destination may be another one now, so it needs the firing alerts again.
         if receiver.settings != settings {
             receiver.settings = settings;
+            receiver.revision = revision;
             receiver.repeated_ms = None;
             for group in receiver.notified.values_mut() {
                 group.time_ms = None;
@@ -436,6 +458,10 @@ impl RulesLedger {
                 self.advance_address_position(&receiver, address, position);
             }
             Command::Notified(sent) => self.record_sent_group(sent),
+            Command::AtRevision(revision, _) if revision != self.revision => {
+                return Err(Rejection::Changed);
+            }
+            Command::AtRevision(_, command) => return self.apply_command(epoch, *command),
             Command::Tick => {}
         }
 
@@ -457,7 +483,7 @@ impl Service for RulesLedger {
     const TIMER_INTERVAL: Duration = Duration::from_secs(3_600);
 
     fn version() -> u32 {
-        GROUP_STATE_VERSION
+        CONDITIONS_VERSION
     }
 
     fn encode(commands: &[Command]) -> Bytes {
@@ -477,6 +503,7 @@ impl Service for RulesLedger {
     }
 
     fn apply(&mut self, context: Context, command: Command, output: &mut Output<Self>) -> Outcome {
+        self.log_version = context.version;
         if context.version >= GROUP_STATE_VERSION && !self.is_upgraded {
             self.upgrade_to_group_state();
         }

@@ -5,6 +5,7 @@ mod groups;
 mod messages;
 mod search;
 mod tier;
+mod update;
 
 use axum::{Json, Router};
 use diwan_wire_admin::mq::{
@@ -12,7 +13,7 @@ use diwan_wire_admin::mq::{
 };
 use diwan_wire_admin::routes::mq as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
-use diwan_wire_admin::{ApiError, Empty, ErrorCode, SortOrder};
+use diwan_wire_admin::{ApiError, Empty, ErrorCode, SortOrder, content_version};
 use diwan_wire_rocketmq::check_topic;
 
 use super::{ChangeError, MessageLog, system_topics};
@@ -201,6 +202,7 @@ async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails
 
     Ok(Json(TopicDetails {
         name: name.to_owned(),
+        version: content_version(&config),
         default_keep_hours: default_keep_ms / HOUR_MS,
         config: TopicSettings {
             name: config.name.to_string(),
@@ -215,68 +217,69 @@ async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails
     }))
 }
 
-/// Creates or updates a topic in every log. Settings that the request omits keep their values.
-async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
-    let name = call.path_parameter("topic");
-    check_topic(name).map_err(|error| ApiError::invalid_name("topic", error))?;
-    let request: PutTopic = call.json_or_default()?;
-
-    let existing = {
-        let state = messages.state().lock();
-        state.topic(name).map(|topic| topic.config.clone())
-    };
+/// Returns a topic's configuration with the settings that `request` names.
+fn changed_topic(name: &str, existing: Option<TopicConfig>, request: &PutTopic) -> TopicConfig {
     let queues = request.queues.unwrap_or(super::route::AUTO_QUEUES);
     let mut config = existing.unwrap_or_else(|| TopicConfig::new(name, queues));
     if let Some(queues) = request.queues {
         // Queues that are no longer written stay readable, because they may have messages.
         (config.read_queues, config.write_queues) = (queues.max(config.read_queues), queues);
     }
-
     config.perm = request.perm.unwrap_or(config.perm);
-    // A system topic that an operator configures becomes an ordinary one.
-    config.attributes.remove(system_topics::SYSTEM_ATTRIBUTE);
-    if let Some(kind) = request.kind {
-        if !["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"].contains(&&*kind) {
-            return Err(ApiError::invalid(format!(
-                "invalid topic type {kind}: use NORMAL, FIFO, DELAY, TRANSACTION or MIXED"
-            )));
-        }
-        config.attributes.insert("message.type".to_owned(), kind);
-    }
 
-    if let Some(durability) = request.durability {
-        if !["quorum", "async"].contains(&&*durability) {
-            return Err(ApiError::invalid(format!(
-                "invalid durability {durability}: use quorum or async"
-            )));
-        }
-        config
-            .attributes
-            .insert("durability".to_owned(), durability);
+    // A system topic that an operator configures becomes an ordinary one.
+    let attributes = &mut config.attributes;
+    attributes.remove(system_topics::SYSTEM_ATTRIBUTE);
+    if let Some(kind) = &request.kind {
+        attributes.insert("message.type".to_owned(), kind.clone());
+    }
+    if let Some(durability) = &request.durability {
+        attributes.insert("durability".to_owned(), durability.clone());
     }
 
     match request.keep_hours {
         // Zero returns the topic to the default retention time.
-        Some(0) => drop(config.attributes.remove(RETENTION_ATTRIBUTE)),
-        Some(hours) => {
-            // An upgrade in progress would still delete the messages after `mq.keep_hours`.
-            for log in messages.all_logs() {
-                if !log.wait_for_version_5().await {
-                    let reason =
-                        "a topic's own retention time is available after all members are upgraded";
-                    return Err(ApiError::new(ErrorCode::Unavailable, reason));
-                }
-            }
-            config
-                .attributes
-                .insert(RETENTION_ATTRIBUTE.to_owned(), hours.to_string());
-        }
+        Some(0) => drop(attributes.remove(RETENTION_ATTRIBUTE)),
+        Some(hours) => drop(attributes.insert(RETENTION_ATTRIBUTE.to_owned(), hours.to_string())),
         None => {}
     }
+    config
+}
 
-    for log in messages.all_logs() {
-        log.submit(Command::Topic(config.clone())).await?;
+/// Creates or updates a topic in every log. Settings that the request omits keep their values.
+async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
+    let name = call.path_parameter("topic");
+    check_topic(name).map_err(|error| ApiError::invalid_name("topic", error))?;
+    let request: PutTopic = call.json_or_default()?;
+
+    if let Some(kind) = request.kind.as_deref()
+        && !["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"].contains(&kind)
+    {
+        return Err(ApiError::invalid(format!(
+            "invalid topic type {kind}: use NORMAL, FIFO, DELAY, TRANSACTION or MIXED"
+        )));
     }
+    if let Some(durability) = request.durability.as_deref()
+        && !["quorum", "async"].contains(&durability)
+    {
+        return Err(ApiError::invalid(format!(
+            "invalid durability {durability}: use quorum or async"
+        )));
+    }
+
+    // An upgrade in progress would still delete the messages after `mq.keep_hours`.
+    if request.keep_hours.is_some_and(|hours| hours > 0) {
+        for log in messages.all_logs() {
+            if !log.wait_for_version_5().await {
+                let reason =
+                    "a topic's own retention time is available after all members are upgraded";
+                return Err(ApiError::new(ErrorCode::Unavailable, reason));
+            }
+        }
+    }
+
+    let change = |existing| changed_topic(name, existing, &request);
+    update::update_in_all_logs(&messages, name, call.query()?, &change).await?;
     Ok(Json(Empty {}))
 }
 

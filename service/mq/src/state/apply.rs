@@ -43,9 +43,11 @@ impl Broker {
 
             // Topics and groups.
             Command::Topic(config) => self.set_topic(config, true),
+            Command::TopicIf(expected, config) => self.set_topic_if(expected.as_deref(), config),
             Command::NewTopic(config) => self.set_topic(config, false),
             Command::DeleteTopic(name) => self.drop_topic(&name),
             Command::Group(config) => self.set_group(config, true),
+            Command::GroupIf(expected, config) => self.set_group_if(expected.as_deref(), config),
             Command::NewGroup(name) => self.set_group(GroupConfig::new(&name), false),
             Command::DeleteGroup(name) => self.delete_group(name),
             Command::DeleteGroupKeepingOffsets(name) => self.delete_group_keeping_offsets(name),

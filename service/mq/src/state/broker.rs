@@ -53,7 +53,9 @@ use super::{entry, result, snapshot};
 /// - the ages of old messages are kept with less precision;
 /// - a delayed or half message does not recreate its deleted topic;
 /// - a deleted group can leave its offsets behind.
-pub const VERSION: u32 = 5;
+///
+/// From version 6 on, a change of a topic or group can depend on its current configuration.
+pub const VERSION: u32 = 6;
 /// Maximum number of delayed and half messages together. Further ones are rejected.
 pub(super) const PENDING_MESSAGES_MAX: usize = 10_000_000;
 
@@ -191,6 +193,11 @@ impl Broker {
     /// Returns true once the log has reached version 5. See [`VERSION`].
     pub fn has_version_5(&self) -> bool {
         self.head.clock.version >= 5
+    }
+
+    /// Returns true once the log has reached version 6. See [`VERSION`].
+    pub fn has_version_6(&self) -> bool {
+        self.head.clock.version >= 6
     }
 
     /// Returns a read-only view that can be scanned without the state lock. The cost does not

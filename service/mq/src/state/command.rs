@@ -27,12 +27,18 @@ pub enum Command {
     Put(Arc<Put>),
     /// Creates a topic or replaces its configuration.
     Topic(TopicConfig),
+    /// Like `Topic`, but only if the topic has the first configuration, or does not exist if that is
+    /// `None`. Added in log version 6.
+    TopicIf(Option<Box<TopicConfig>>, TopicConfig),
     /// Creates a topic if it does not exist. Used for automatic creation on send.
     NewTopic(TopicConfig),
     /// Deletes a topic and all of its messages.
     DeleteTopic(Name),
     /// Creates a consumer group or replaces its configuration.
     Group(GroupConfig),
+    /// Like `Group`, but only if the group has the first configuration, or does not exist if that is
+    /// `None`. Added in log version 6.
+    GroupIf(Option<Box<GroupConfig>>, GroupConfig),
     /// Creates a consumer group with the default configuration if it does not exist.
     NewGroup(Name),
     /// Deletes a consumer group and its offsets.
@@ -502,6 +508,9 @@ pub enum Rejection {
     /// Free disk space is below the reserve.
     #[error("the disk is full: sends are rejected until space is freed")]
     DiskFull,
+    /// The topic or group does not have the expected configuration.
+    #[error("the configuration was changed in the meantime")]
+    Changed,
 }
 
 /// A notification that the state machine emits on every node.
@@ -549,6 +558,7 @@ impl Command {
 
     fn minimum_version(&self) -> u32 {
         match self {
+            Self::TopicIf(..) | Self::GroupIf(..) => 6,
             Self::DeleteGroupKeepingOffsets(_)
             | Self::Checked(_)
             | Self::Release(_)

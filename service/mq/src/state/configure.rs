@@ -59,6 +59,18 @@ impl Broker {
         CommandResult::Done
     }
 
+    pub(super) fn set_topic_if(
+        &mut self,
+        expected: Option<&TopicConfig>,
+        config: TopicConfig,
+    ) -> CommandResult {
+        if self.topics.get(&config.name).map(|topic| &topic.config) == expected {
+            self.set_topic(config, true)
+        } else {
+            CommandResult::Refused(Rejection::Changed)
+        }
+    }
+
     /// Gives each group that consumes a topic an offset in the queues from `first_added` on. A
     /// group that is offline would otherwise start at the end of those queues.
     fn subscribe_to_added_queues(&mut self, name: &Name, first_added: u32) {
@@ -104,6 +116,18 @@ impl Broker {
         }
 
         CommandResult::Done
+    }
+
+    pub(super) fn set_group_if(
+        &mut self,
+        expected: Option<&GroupConfig>,
+        config: GroupConfig,
+    ) -> CommandResult {
+        if self.groups.get(&config.name).map(|group| &group.config) == expected {
+            self.set_group(config, true)
+        } else {
+            CommandResult::Refused(Rejection::Changed)
+        }
     }
 
     pub(super) fn delete_group(&mut self, name: Name) -> CommandResult {

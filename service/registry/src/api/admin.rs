@@ -1,6 +1,7 @@
 //! The admin API of the registry.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::{Json, Router};
 use diwan_core_auth::Principal;
@@ -12,12 +13,12 @@ use diwan_wire_admin::registry::{
 };
 use diwan_wire_admin::routes::registry as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
-use diwan_wire_admin::{ApiError, ErrorCode, ListQuery};
+use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, VersionQuery};
 use serde::de::DeserializeOwned;
 
 use super::access::{self, Secrets};
 use super::http::RegistryHttp;
-use super::nacos::{NacosName, catalog, method_call, proxies};
+use super::nacos::{NacosName, catalog, method_call, proxies, service_settings};
 use super::operate::{AdminRequest, NodeResponses};
 use super::switches::SettingChangeError;
 use super::switches::ValueChangeError;
@@ -38,6 +39,9 @@ impl RegistryHttp {
             )
             .bind(routes::LIST_ENDPOINTS, catalog::list_endpoints)
             .bind(routes::EDIT_ENDPOINT, catalog::edit_endpoint)
+            .bind(routes::GET_PROTECTION, service_settings::get_protection)
+            .bind(routes::PUT_PROTECTION, service_settings::put_protection)
+            .bind(routes::PUT_HEALTH_CHECK, service_settings::put_health_check)
             .bind(routes::LIST_PROXIES, proxies::list_proxies)
             .bind(
                 routes::CALL_SERVICE_METHOD,
@@ -390,9 +394,24 @@ async fn list_access_keys(http: RegistryHttp, call: ApiRequest) -> Reply<Registr
 
 async fn add_access_key(http: RegistryHttp, call: ApiRequest) -> Reply<KeyAdded> {
     let AddKey { key, secret } = call.json()?;
-    let add = |secrets: &mut Secrets| Ok(access::add_access_key(secrets, &key, &secret)?);
-    http.change_json_setting(access::access_keys_setting(), add)
-        .await?;
+    let must_be_new = call.query::<VersionQuery>()?.expected_version == Some(0);
+
+    let exists = AtomicBool::new(false);
+    let add = |secrets: &mut Secrets| {
+        if must_be_new && secrets.contains_key(&key) {
+            exists.store(true, Ordering::Relaxed);
+            return Err(ValueChangeError::AccessKeyExists(key.clone()));
+        }
+        Ok(access::add_access_key(secrets, &key, &secret)?)
+    };
+    let result = http
+        .change_json_setting(access::access_keys_setting(), add)
+        .await;
+
+    if exists.into_inner() {
+        return Err(ApiError::already_exists("key", key));
+    }
+    result?;
     Ok(Json(KeyAdded { added: key }))
 }
 

@@ -136,6 +136,8 @@ pub(super) enum ValueChangeError {
     InvalidAccessKey(#[from] AccessKeysError),
     #[error("access key {0} does not exist")]
     NoAccessKey(String),
+    #[error("access key {0} already exists")]
+    AccessKeyExists(String),
 }
 
 /// Maximum number of attempts to change a setting that is being changed concurrently.

@@ -44,6 +44,18 @@ pub enum Command {
         /// The definition, in Seata's state language.
         text: String,
     },
+    /// Registers a saga definition only if the latest one of its name is the expected one. It needs
+    /// version 4 of the log.
+    DefineIf {
+        /// Tenant that owns the definition.
+        tenant: String,
+        /// Name of the definition.
+        name: String,
+        /// Text of the latest definition, or `None` if the name must be new.
+        replaces: Option<String>,
+        /// The definition, in Seata's state language.
+        text: String,
+    },
     /// Starts a saga.
     Start {
         /// Saga ID, which is also the ID of the global transaction.
@@ -185,6 +197,9 @@ pub enum Refused {
     /// No saga definition has this name.
     #[error("saga definition `{0}` does not exist")]
     NoSuchMachine(String),
+    /// The latest definition of a name is not the expected one.
+    #[error("saga definition `{0}` was changed in the meantime")]
+    MachineChanged(String),
     /// No live saga has this ID.
     #[error("saga `{0}` does not exist")]
     NoSuchSaga(String),

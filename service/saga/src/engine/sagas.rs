@@ -137,6 +137,18 @@ impl Sagas {
             Command::Define { tenant, text } => {
                 self.register_definition(&tenant, &text).map(Reply::Defined)
             }
+            Command::DefineIf {
+                tenant,
+                name,
+                replaces,
+                text,
+            } => {
+                let latest = self.latest_machine(&tenant, &name);
+                if latest.map(|machine| &*machine.text) != replaces.as_deref() {
+                    return Err(Refused::MachineChanged(name));
+                }
+                self.register_definition(&tenant, &text).map(Reply::Defined)
+            }
             Command::Start {
                 id,
                 machine,

@@ -2,22 +2,27 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use diwan_wire_admin::saga::{
     DefinitionQuery, MachineList, SagaCheck, SagaDefinition, SagaFinding, SagaMachine, TenantQuery,
 };
 use diwan_wire_admin::server::{ApiRequest, Reply};
-use diwan_wire_admin::{ApiError, Empty};
+use diwan_wire_admin::{ApiError, Empty, VersionQuery, content_version};
+use tokio::time::{Instant, sleep};
 
-use super::Hosts;
 use super::stored_checks::DefinitionKey;
+use super::{Host, HostError, Hosts, VERSION_CHECK_INTERVAL, VERSION_UPGRADE_TIMEOUT};
 use crate::check::{Severity, Source, check_with};
 use crate::draw::layout_drawing;
+use crate::engine::Command;
 use crate::lang::{Machine, load};
 
 /// The number of definitions that are read while the state is locked once.
 const MACHINES_PER_LOCK: usize = 256;
+/// Maximum wait until this node has all committed definitions.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn to_api_machine(tenant: &str, machine: &Machine) -> SagaMachine {
     SagaMachine {
@@ -32,8 +37,62 @@ fn to_api_machine(tenant: &str, machine: &Machine) -> SagaMachine {
 pub(super) async fn define_machine(hosts: Hosts, call: ApiRequest) -> Reply<Empty> {
     let TenantQuery { tenant } = call.query()?;
     let definition = str::from_utf8(&call.body).map_err(ApiError::invalid)?;
-    hosts.define(&tenant, definition).await?;
+    let expected = call.query::<VersionQuery>()?;
+    if expected.expected_version.is_none() {
+        hosts.define(&tenant, definition).await?;
+        return Ok(Json(Empty {}));
+    }
+
+    // The first log decides, and the others follow it.
+    hosts.agree().await?;
+    for (index, host) in hosts.iter().enumerate() {
+        if index == 0 {
+            host.define_if(&tenant, definition, expected).await?;
+        } else {
+            host.define(tenant.clone(), definition.to_owned()).await?;
+        }
+    }
     Ok(Json(Empty {}))
+}
+
+impl Host {
+    /// Registers a definition if the latest one of its name has the expected version.
+    async fn define_if(
+        &self,
+        tenant: &str,
+        text: &str,
+        expected: VersionQuery,
+    ) -> Result<(), ApiError> {
+        let machine = load(text).map_err(|error| HostError::Refused(error.to_string()))?;
+        let name = machine.name.to_string();
+
+        // A new log needs a moment to reach its version. During a rolling upgrade, this times out.
+        let deadline = Instant::now() + VERSION_UPGRADE_TIMEOUT;
+        while !self.submit_command(Command::Tick).await?.has_conditions {
+            if Instant::now() > deadline {
+                return Err(ApiError::not_upgraded());
+            }
+            sleep(VERSION_CHECK_INTERVAL).await;
+        }
+
+        self.host.read_barrier(READ_TIMEOUT).await;
+        let latest = self.shared().lock().latest_machine(tenant, &name).cloned();
+        let replaces = latest.map(|latest| latest.text.to_string());
+        expected.check("machine", &name, replaces.as_ref().map(content_version))?;
+
+        let command = Command::DefineIf {
+            tenant: tenant.to_owned(),
+            name: name.clone(),
+            replaces,
+            text: text.to_owned(),
+        };
+        let result = self.submit_command(command).await?;
+        match result.refused {
+            None => Ok(()),
+            Some(_) if result.is_outdated => Err(ApiError::edit_conflict("machine", &name)),
+            Some(reason) => Err(HostError::Refused(reason).into()),
+        }
+    }
 }
 
 impl Hosts {
@@ -111,6 +170,9 @@ pub(super) async fn get_machine(hosts: Hosts, call: ApiRequest) -> Reply<SagaDef
         text: machine.text.to_string(),
         drawing: layout_drawing(machine),
         number,
+        latest_version: versions
+            .last()
+            .map_or(0, |latest| content_version(&&*latest.text)),
         versions: versions
             .iter()
             .map(|stored| stored.version.clone())

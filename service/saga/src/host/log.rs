@@ -63,6 +63,12 @@ pub struct CommandResult {
     /// Whether the command was rejected because the saga already exists.
     #[serde(default)]
     pub exists: bool,
+    /// Whether the command was rejected because the definition has changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
+    /// Whether all members can decode [`Command::DefineIf`]. Only the result of a tick reports it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_conditions: bool,
 }
 
 /// Engine state shared between the log, which modifies it, and the host, which reads it.
@@ -194,6 +200,8 @@ fn log_command(command: &Command) {
 
 /// From this version of the log on, sagas are dated by the wall clock.
 const DATED_SINCE: u32 = 3;
+/// The version of the log that adds [`Command::DefineIf`].
+const CONDITIONS_SINCE: u32 = 4;
 
 impl Service for Sagas {
     type Command = Command;
@@ -221,7 +229,7 @@ impl Service for Sagas {
     }
 
     fn version() -> u32 {
-        DATED_SINCE
+        CONDITIONS_SINCE
     }
 
     /// Applies a command to the engine, and translates the engine's effects: a call is executed by
@@ -236,6 +244,8 @@ impl Service for Sagas {
         self.in_leadership(context.epoch);
         self.set_wall_offset(context.date_offset_ms());
         log_command(&command);
+        let has_conditions =
+            matches!(command, Command::Tick) && context.version >= CONDITIONS_SINCE;
 
         let mut effects = Vec::new();
         // The log's time is in microseconds, and the engine's in milliseconds. This calls the
@@ -265,9 +275,14 @@ impl Service for Sagas {
         }
 
         match reply {
-            Ok(_) => CommandResult::default(),
+            Ok(_) => CommandResult {
+                has_conditions,
+                ..CommandResult::default()
+            },
             Err(error) => CommandResult {
                 exists: matches!(error, Refused::SagaExists(_)),
+                is_outdated: matches!(error, Refused::MachineChanged(_)),
+                has_conditions,
                 refused: Some(error.to_string()),
             },
         }

@@ -269,6 +269,7 @@ impl Host {
             log::CommandResult {
                 refused: Some(reason),
                 exists: false,
+                ..
             } => return Err(HostError::Refused(reason)),
             log::CommandResult { exists: true, .. } => {
                 // The existing saga may have stopped already.

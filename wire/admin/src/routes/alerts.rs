@@ -1,7 +1,7 @@
 //! The routes of rules, alerts and their receivers.
 
 #[cfg(test)]
-use crate::{Revision, alerts::*};
+use crate::{Revision, VersionQuery, alerts::*};
 
 routes! {
     LIST_RULES: Get "/metrics/v1/rules", Viewer,
@@ -14,11 +14,11 @@ routes! {
 
     GET_FILE: Get "/metrics/v1/rules/{name}", Viewer,
         "Show a rule file",
-        [.returns::<RuleFile>()];
+        [.returns::<VersionedRuleFile>()];
 
     PUT_FILE: Put "/metrics/v1/rules/{name}", Operator,
         "Create or replace a rule file",
-        [.body::<RuleFile>().returns::<Revision>()];
+        [.query::<VersionQuery>().body::<RuleFile>().returns::<Revision>()];
 
     DELETE_FILE: Delete "/metrics/v1/rules/{name}", Operator,
         "Delete a rule file",
@@ -54,7 +54,12 @@ routes! {
 
     PUT_RECEIVER: Put "/metrics/v1/receivers/{name}", Admin,
         "Create or replace a receiver",
-        [.body::<ReceiverSettings>().returns::<Revision>()];
+        [
+            .query::<VersionQuery>()
+            .query::<PartialQuery>()
+            .body::<ReceiverSettings>()
+            .returns::<Revision>()
+        ];
 
     DELETE_RECEIVER: Delete "/metrics/v1/receivers/{name}", Admin,
         "Delete a receiver",

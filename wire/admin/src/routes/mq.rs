@@ -1,7 +1,7 @@
 //! The routes of the message queue.
 
 #[cfg(test)]
-use crate::{Empty, Period, mq::*};
+use crate::{Empty, Period, VersionQuery, mq::*};
 
 routes! {
     LIST_TOPICS: Get "/mq/v1/topics", Viewer,
@@ -14,7 +14,7 @@ routes! {
 
     PUT_TOPIC: Put "/mq/v1/topics/{topic}", Operator,
         "Create or change a topic",
-        [.body::<PutTopic>().returns::<Empty>()];
+        [.query::<VersionQuery>().body::<PutTopic>().returns::<Empty>()];
 
     DELETE_TOPIC: Delete "/mq/v1/topics/{topic}", Operator,
         "Delete a topic with its messages",
@@ -38,7 +38,7 @@ routes! {
 
     PUT_GROUP: Put "/mq/v1/groups/{group}", Operator,
         "Create or change a consumer group",
-        [.body::<PutGroup>().returns::<Empty>()];
+        [.query::<VersionQuery>().body::<PutGroup>().returns::<Empty>()];
 
     DELETE_GROUP: Delete "/mq/v1/groups/{group}", Operator,
         "Delete a consumer group with its offsets",

@@ -60,6 +60,14 @@ routes! {
         "Replace rules",
         [.query::<PutRulesQuery>().body::<PutRules>().returns::<WrittenRules>()];
 
+    ADD_RULES: Post "/quota/v1/rules/{namespace}/add", Operator,
+        "Add local rules, and keep all others",
+        [.query::<AddRulesQuery>().body::<Value>().returns::<WrittenRules>()];
+
+    LIST_ENFORCED_RULES: Get "/quota/v1/rules/{namespace}/enforced", Viewer,
+        "List the rules that each Java instance enforces",
+        [.list().returns::<Rows<InstanceRules>>()];
+
     CHECK_RULES: Post "/quota/v1/check", Operator,
         "Check local rules without storing them",
         [.body::<Value>().returns::<RuleCheck>()];

@@ -1,7 +1,7 @@
 //! The routes of the service registry.
 
 #[cfg(test)]
-use crate::{Empty, catalog::*, proxies::*, registry::*};
+use crate::{Empty, VersionQuery, catalog::*, proxies::*, registry::*};
 
 routes! {
     LIST_PROXIES: Get "/registry/v1/proxies", AnyRole,
@@ -21,7 +21,30 @@ routes! {
         [
             .query::<ServiceQuery>()
             .query::<EndpointQuery>()
+            .query::<VersionQuery>()
             .body::<EditEndpoint>()
+            .returns::<Empty>()
+        ];
+
+    GET_PROTECTION: Get "/registry/v1/protection", AnyRole,
+        "Show the protection threshold and the health checks of a service",
+        [.query::<ServiceQuery>().returns::<ServiceProtection>()];
+
+    PUT_PROTECTION: Put "/registry/v1/protection", Operator,
+        "Change the protection threshold of a service",
+        [
+            .query::<ServiceQuery>()
+            .query::<VersionQuery>()
+            .body::<PutProtection>()
+            .returns::<Empty>()
+        ];
+
+    PUT_HEALTH_CHECK: Put "/registry/v1/health-check", Operator,
+        "Change the health check of a cluster",
+        [
+            .query::<ServiceQuery>()
+            .query::<VersionQuery>()
+            .body::<PutHealthCheck>()
             .returns::<Empty>()
         ];
 
@@ -92,7 +115,7 @@ routes! {
 
     ADD_ACCESS_KEY: Post "/registry/v1/keys", Admin,
         "Add an access key or change its secret",
-        [.body::<AddKey>().returns::<KeyAdded>()];
+        [.query::<VersionQuery>().body::<AddKey>().returns::<KeyAdded>()];
 
     REMOVE_ACCESS_KEY: Delete "/registry/v1/keys", Admin,
         "Remove an access key",

@@ -4,7 +4,7 @@
 use serde_json::{Map, Value};
 
 #[cfg(test)]
-use crate::{Empty, Period, saga::*};
+use crate::{Empty, Period, VersionQuery, saga::*};
 
 routes! {
     LIST_MACHINES: Get "/saga/v1/machines", Viewer,
@@ -13,7 +13,7 @@ routes! {
 
     DEFINE_MACHINE: Post "/saga/v1/machines", Operator,
         "Store a definition in Seata's state language",
-        [.query::<TenantQuery>().body::<Value>().returns::<Empty>()];
+        [.query::<TenantQuery>().query::<VersionQuery>().body::<Value>().returns::<Empty>()];
 
     GET_MACHINE: Get "/saga/v1/machines/{name}", Viewer,
         "Show a saga definition with its layout",

@@ -15,8 +15,8 @@ use diwan_core_terminal::time::{format_millis, parse_duration};
 use diwan_core_terminal::{CLEAR_SCREEN, TableCell, columns, format_count, progress, read_text};
 use diwan_service_guard::import::RuleImport;
 use diwan_wire_admin::quota::{
-    GuardedResource, NamespaceRules, RecordedCalls, RecordedResource, RuleSet, SentinelApplication,
-    StartRecording, local_rules,
+    AddRulesQuery, GuardedResource, NamespaceRules, RecordedCalls, RecordedResource, RuleSet,
+    SentinelApplication, StartRecording, local_rules,
 };
 use serde_json::{Value, json};
 
@@ -87,6 +87,19 @@ enum RulesCommand {
         file: PathBuf,
         #[command(flatten)]
         options: FileOptions,
+    },
+    /// Add rules to an application, and keep all that it enforces
+    Add {
+        /// Application: the `project.name` of Sentinel
+        app: String,
+        /// JSON file with rules by kind, or with a list
+        file: PathBuf,
+        /// Kind of the rules in a list, such as `gw-flow`; the default is inferred from their fields
+        #[arg(long)]
+        kind: Option<RuleKind>,
+        /// Copy the instances' rules of that kind to the node, which then overrides their source
+        #[arg(long)]
+        take_over: bool,
     },
     /// Copy the rules that the running Java instances of an application enforce
     Import {
@@ -219,6 +232,21 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
                 .apply_to(local_rules(&fetch_stored_rules(api, &app)?));
             let request = api.put(&["rules", &app]).json(&json!({ "local": rules }));
             request.print(cluster::format_written_rules("Replaced the rules", &app))
+        }
+        RulesCommand::Add {
+            app,
+            file,
+            kind,
+            take_over,
+        } => {
+            let options = FileOptions {
+                lenient: false,
+                kind,
+            };
+            let rules = options.read_rule_file(&file)?.apply_to(&Value::Null);
+            let request = api.post(&["rules", &app, "add"]).json(&rules);
+            let request = request.query(&AddRulesQuery { take_over });
+            request.print(cluster::format_written_rules("Added to the rules", &app))
         }
         RulesCommand::Import {
             app,

@@ -8,11 +8,12 @@ use diwan_wire_admin::mq::{
     GroupQuery, NewOffsets, PutGroup, QueueOffset, QueueProgress, ResetOffsets,
 };
 use diwan_wire_admin::server::{ApiRequest, Reply};
-use diwan_wire_admin::{ApiError, Empty, ListQuery, SortOrder};
+use diwan_wire_admin::{ApiError, Empty, ListQuery, SortOrder, content_version};
 use diwan_wire_rocketmq::check_group;
 
 use super::dead_letters::count_dead_letters;
 use super::list_from_all_logs;
+use super::update::update_in_all_logs;
 use crate::api::{ChangeError, MessageLog, offsets};
 use crate::state::{Broker, Command, GroupConfig, Name, Rejection};
 
@@ -157,18 +158,14 @@ pub(super) async fn put_group(messages: MessageLog, call: ApiRequest) -> Reply<E
     check_group(name).map_err(|error| ApiError::invalid_name("group", error))?;
     let request: PutGroup = call.json_or_default()?;
 
-    for log in messages.all_logs() {
-        log.catch_up().await;
-        let existing = log
-            .frozen_state()
-            .group(name)
-            .map(|group| group.config.clone());
+    let change = |existing: Option<GroupConfig>| {
         let mut config = existing.unwrap_or_else(|| GroupConfig::new(name));
         config.is_enabled = request.enabled.unwrap_or(config.is_enabled);
         config.is_ordered = request.ordered.unwrap_or(config.is_ordered);
         config.retries_max = request.retries_max.unwrap_or(config.retries_max);
-        log.submit(Command::Group(config)).await?;
-    }
+        config
+    };
+    update_in_all_logs(&messages, name, call.query()?, &change).await?;
     Ok(Json(Empty {}))
 }
 
@@ -233,6 +230,7 @@ pub(super) async fn get_group(
 
     Ok(Json(ConsumerGroupDetails {
         name: name.to_owned(),
+        version: content_version(&config),
         config: ConsumerGroupSettings {
             name: config.name.to_string(),
             is_enabled: config.is_enabled,

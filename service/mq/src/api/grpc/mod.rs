@@ -64,7 +64,9 @@ impl From<ChangeError> for Status {
                 Rejection::NotWaiting => Code::NotFound,
                 Rejection::TooMany(_) => Code::TooManyRequests,
                 // The RocketMQ proxy uses this code when its broker reports such an error.
-                Rejection::DiskFull | Rejection::InUse => Code::InternalServerError,
+                Rejection::DiskFull | Rejection::InUse | Rejection::Changed => {
+                    Code::InternalServerError
+                }
             },
             // Clients retry on this code.
             ChangeError::Log(_) => Code::MasterPersistenceTimeout,

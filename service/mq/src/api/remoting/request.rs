@@ -77,6 +77,7 @@ impl From<ChangeError> for Reply {
                 Rejection::NoHalf
                 | Rejection::OldReceipt
                 | Rejection::InUse
+                | Rejection::Changed
                 | Rejection::TooMany(_) => response::SYSTEM_ERROR,
             },
             // Producers retry on this code.

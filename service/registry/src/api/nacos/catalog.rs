@@ -9,10 +9,10 @@ use diwan_wire_admin::catalog::{
 };
 use diwan_wire_admin::proxies::STATUS_GROUP;
 use diwan_wire_admin::server::{ApiRequest, Reply};
-use diwan_wire_admin::{ApiError, Empty, SortOrder};
+use diwan_wire_admin::{ApiError, Empty, SortOrder, content_version};
 use diwan_wire_nacos::Instance;
 
-use super::edits::InstanceEdit;
+use super::edits::{self, InstanceEdit};
 use super::identity::Endpoint;
 use super::names::{NacosName, normalize_namespace};
 use super::{RegistryContext, RegistryHttp};
@@ -221,6 +221,7 @@ pub(in crate::api) async fn list_endpoints(
                 ephemeral: host.ephemeral,
                 metadata: metadata_without_nulls(host.metadata),
                 edited: edit.is_some(),
+                version: content_version(edit.unwrap_or(&InstanceEdit::default())),
                 edited_metadata: metadata_without_nulls(
                     edit.map(|item| item.metadata.clone()).unwrap_or_default(),
                 ),
@@ -305,6 +306,12 @@ pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) 
         }
     };
 
-    http.edit_instance(&name, &endpoint, apply).await?;
+    let setting = edits::setting_name(&name.to_service(), &endpoint);
+    let change_edit = |mut edit: InstanceEdit| {
+        apply(&mut edit);
+        (edit != InstanceEdit::default()).then_some(edit)
+    };
+    http.update_versioned(&call, &setting, &InstanceEdit::default(), &change_edit)
+        .await?;
     Ok(Json(Empty {}))
 }

@@ -51,7 +51,10 @@ impl InstanceEdits {
     }
 }
 
-fn setting_name(service: &ServiceName, Endpoint { ip, port, cluster }: &Endpoint) -> ServiceName {
+pub(super) fn setting_name(
+    service: &ServiceName,
+    Endpoint { ip, port, cluster }: &Endpoint,
+) -> ServiceName {
     store::setting_name(EDITS_GROUP, service, &format!("{ip}#{port}#{cluster}"))
 }
 

@@ -24,6 +24,7 @@ mod own_instances;
 mod persistent;
 pub(super) mod proxies;
 mod service_metrics;
+pub(super) mod service_settings;
 mod services;
 mod store;
 mod switches;

@@ -80,6 +80,14 @@ impl StoredServices {
         self.settings.get(service).map(|(_, settings)| settings)
     }
 
+    /// Returns the name of the setting that has, or would have, a service's settings.
+    pub(super) fn setting_name(&self, service: &ServiceName) -> ServiceName {
+        match self.settings.get(service) {
+            Some((name, _)) => name.clone(),
+            None => store::setting_name(SERVICES_GROUP, service, "service"),
+        }
+    }
+
     pub(super) fn cluster(&self, service: &ServiceName, cluster: &str) -> Option<&ClusterSettings> {
         self.clusters.get(service)?.get(cluster)
     }
@@ -98,13 +106,8 @@ impl RegistryHttp {
             let clusters = services.clusters.get(&service).into_iter().flatten();
             let clusters =
                 clusters.map(|(cluster, _)| store::setting_name(CLUSTERS_GROUP, &service, cluster));
-            let stored = services
-                .settings
-                .get(&service)
-                .map(|(name, _)| name.clone());
-            let default_name = || store::setting_name(SERVICES_GROUP, &service, "service");
             Ok((
-                stored.unwrap_or_else(default_name),
+                services.setting_name(&service),
                 clusters.collect::<Vec<_>>(),
             ))
         });
