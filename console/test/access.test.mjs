@@ -42,7 +42,7 @@ test("task 25: manage users and their roles", {}, async (page) => {
   assert.equal(await dialog.getByLabel("Password").getAttribute("aria-invalid"), "true");
   await dialog.getByLabel("Password").fill(PASSWORD);
   await dialog.getByRole("button", { name: "Create" }).click();
-  await shows(dialog, "vera already exists.");
+  await shows(dialog, "An object with this name already exists.");
   await dialog.getByLabel("User name").fill("olga");
   await submit(dialog);
   assert.equal((await user("olga")).role, "viewer");

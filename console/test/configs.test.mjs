@@ -85,14 +85,13 @@ test("task 3: edit and publish, without losing a concurrent change", async (page
   await shows(dialog, "1 listener will receive this release.");
   assert.equal(await changedLines(dialog, "b").innerText(), "timeout: 2");
 
-  await publish("edit.yaml", "timeout: 1\nretries: 3\n");
+  await publish("edit.yaml", "timeout: 1\nretries: 3\n", { application: "shop" });
   await button(dialog, "Publish").click();
   await shows(dialog, "was changed after you opened it");
   await button(dialog, "Cancel").click();
   await shows(page, "retries: 3");
   assert.equal((await page.getByRole("textbox", { name: "Content", exact: true }).innerText()).trim(), "timeout: 2");
-  await button(page, "Continue from the current release").click();
-  await fillEditor(page, "Content", "timeout: 2\nretries: 3\n");
+  await button(page, "Merge and continue").click();
   dialog = await openDialog(page, "Review and publish");
   await submit(dialog);
   await until("the client's update", () => client.content === "timeout: 2\nretries: 3\n");
@@ -195,6 +194,7 @@ test("a beta release of a Nacos client can be stopped with the command that the 
   await open(page, `${pageOf("beta.yaml")}?tab=gray`);
   const dialog = await openDialog(page, "Stop gray release");
   await node.shell(await dialog.locator("code").innerText());
+  await button(dialog, "Cancel").click();
   await shows(page, "No gray release is in progress");
 });
 

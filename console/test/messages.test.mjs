@@ -22,7 +22,7 @@ test("task 14: create a topic, send a message and see it arrive", async (page) =
   await shows(dialog, "Use at most 127 letters");
   await dialog.getByLabel("Name").fill("orders");
   await dialog.getByRole("button", { name: "Create" }).click();
-  await shows(dialog, "A topic with this name exists.");
+  await shows(dialog, "An object with this name already exists.");
   await dialog.getByLabel("Name").fill("refunds");
   await dialog.getByLabel("Queues").fill("3");
   await dialog.getByLabel("Message type").selectOption({ label: "Normal" });

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { MARKUP, row, setup, shows, until } from "./support/index.mjs";
+import { inBothLanguages } from "./support/languages.mjs";
 
 const { node, test, open, checkPages } = await setup();
 const START_US = (Date.now() - 120_000) * 1000;
@@ -47,6 +48,15 @@ test("task 21: search traces by tag, duration and ID", async (page) => {
   await page.getByLabel("Trace ID").fill(fast);
   await page.getByLabel("Trace ID").press("Enter");
   await page.getByRole("heading", { name: "gateway: post /orders" }).waitFor();
+});
+
+inBothLanguages(test)("the tag error=true finds failed spans, and the list has whole trace IDs", async (page, t) => {
+  await open(page, "/traces?service=stock");
+  await row(page, fast).waitFor();
+  await page.getByLabel(t("Tags")).fill("error=true");
+  await page.getByRole("button", { name: t("Find traces") }).click();
+  await row(page, fast).waitFor({ state: "detached" });
+  await row(page, slow).waitFor();
 });
 
 test("task 22: read a waterfall", async (page) => {

@@ -56,6 +56,15 @@ export function formatDuration(ms: Optional): string {
   return `${significant.format(ms / unitMs)} ${unit}`;
 }
 
+export const formatSeconds = (seconds: number) => formatDuration(seconds * 1000);
+
+/** Formats a tick of a time axis in the unit of the axis' step, so that all ticks are whole numbers. */
+export function formatDurationTick(ms: number, stepMs: number): string {
+  if (stepMs < 1000) return formatDuration(ms);
+  const [unitMs, unit] = unitOf(stepMs);
+  return `${decimal.format(ms / unitMs)} ${unit}`;
+}
+
 function unitOf(ms: number): [number, string] {
   if (ms < 60_000) return [1000, m.seconds];
   if (ms < 3_600_000) return [60_000, m.minutes];

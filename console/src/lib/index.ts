@@ -1,14 +1,16 @@
 export { cli, curl, shellQuote } from "./cli";
 export { clock } from "./clock.svelte";
+export { Edit, type EditState, type Stored } from "./edit.svelte";
 export { describeError, RequestError } from "./errors";
 export { download, downloadCsv, downloadJson } from "./export";
 export * from "./format";
 export { defineMessages, locale, optionsOf, plural, translate } from "./i18n.svelte";
 export { links, SERVICE_LABELS, serviceOfAlert } from "./links";
 export { ListView, pagedList, type PagedList, type Rows } from "./list.svelte";
-export { fetched, live, poll, refresh, repeat, type Resource } from "./live.svelte";
+export { fetched, holdUpdates, live, poll, pollWith, refresh, repeat, type Resource } from "./live.svelte";
+export { isSame } from "./merge";
 export { common, roleNames } from "./messages";
-export { namespaceId, PUBLIC_NAMESPACE } from "./namespaces.svelte";
+export { namespaceId, namespaceLabel, PUBLIC_NAMESPACE } from "./namespaces.svelte";
 export { del, get, isJson, parseJson, path, post, put, send, url, type Query } from "./request";
 export { href, navigate, param, route, setQuery, withQuery } from "./router.svelte";
 export { fromTimeInput, HOUR_MS, MINUTE_MS, Period, toTimeInput } from "./period.svelte";

@@ -23,12 +23,41 @@ export function refresh(): void {
   for (const poller of pollers) poller();
 }
 
+let holds = 0;
+/** The newest update of each resource that has arrived during a hold. */
+const heldUpdates = new Map<object, () => void>();
+
+/** Keeps all loaded resources unchanged until the returned function is called. */
+export function holdUpdates(): () => void {
+  holds++;
+  // The caller may be an effect's teardown, which reads outdated state.
+  return () =>
+    queueMicrotask(() => {
+      if (--holds) return;
+      for (const apply of heldUpdates.values()) apply();
+      heldUpdates.clear();
+    });
+}
+
 function follow<T>(source: Source, start: (path: string, listener: (update: Update) => void) => () => void): Resource<T> {
   const path = $derived((typeof source === "string" ? source : source()) || "");
   let latest: (Update & { path: string }) | undefined = $state.raw();
   $effect(() => {
     const started = path;
-    if (started) return untrack(() => start(started, (update) => (latest = { ...update, path: started })));
+    if (!started) return;
+
+    let hasData = false;
+    function listener(update: Update) {
+      const apply = () => (latest = { ...update, path: started });
+      if (holds && hasData) heldUpdates.set(listener, apply);
+      else apply();
+      hasData ||= !update.error;
+    }
+    const stop = untrack(() => start(started, listener));
+    return () => {
+      heldUpdates.delete(listener);
+      stop();
+    };
   });
   const data = $derived(latest?.path.split("?")[0] === path.split("?")[0] ? (latest?.body as T | undefined) : undefined);
   return {
@@ -51,6 +80,11 @@ export function live<T>(source: Source): Resource<T> {
 
 /** Requests a path every `intervalMs` while the tab is visible, and after each change. An interval of 0 disables the timer. */
 export function poll<T>(source: Source, intervalMs: number): Resource<T> {
+  return pollWith(source, intervalMs, getWithWarning<T>);
+}
+
+/** Like `poll`, for data that `request` gathers from several routes. It receives the value of `source`. */
+export function pollWith<T>(source: Source, intervalMs: number, request: (key: string) => Promise<{ body: T; warning?: string | null }>): Resource<T> {
   return follow(source, (path, listener) => {
     let sequence = 0;
     let timer: ReturnType<typeof setTimeout> | undefined;
@@ -58,7 +92,7 @@ export function poll<T>(source: Source, intervalMs: number): Resource<T> {
     async function load() {
       clearTimeout(timer);
       const own = ++sequence;
-      const update: Update = await getWithWarning<T>(path).then(
+      const update: Update = await request(path).then(
         (response) => ({ body: (body = response.body), warning: response.warning }),
         // If the node is unreachable, the last response stays visible. The header shows its age.
         (error: RequestError) => (error.status === 0 && body !== undefined ? { body } : { error, warning: error.warning }),

@@ -31,6 +31,12 @@ const NOUNS: Record<string, string> = {
   name: "名称",
   description: "描述",
   file: "文件",
+  "rule file": "规则文件",
+  receiver: "通知渠道",
+  machine: "状态机",
+  key: "访问密钥",
+  cluster: "集群",
+  application: "应用",
 };
 
 const english = (word = "") => word.replace("data_id", "data ID").replaceAll("_", " ");

@@ -1,7 +1,7 @@
 <script lang="ts">
   import { common, href, navigate, poll, route, session, withQuery } from "../lib";
   import type { Catalog, NamespaceList } from "../lib/api";
-  import { namespaceTone } from "../lib/namespaces.svelte";
+  import { namespaceTone, setNamespaceNames } from "../lib/namespaces.svelte";
   import { Icon } from "../ui";
   import { m } from "./messages";
 
@@ -14,6 +14,8 @@
   const ids = $derived(
     new Set([...names.keys(), ...(catalog.data?.namespaces ?? []), ...(session.user?.namespaces ?? []), route.namespace]),
   );
+
+  $effect(() => setNamespaceNames(names));
 
   function select(ns: string) {
     // A service or configuration belongs to one namespace, so its page is left for the list.

@@ -1,6 +1,6 @@
 <!-- @component The dialog that finds any page or object. -->
 <script lang="ts">
-  import { fetched, href, links, navigate, translate, url } from "../lib";
+  import { fetched, href, links, namespaceLabel, navigate, translate, url } from "../lib";
   import type { SearchHit, SearchResults } from "../lib/api";
   import { Badge, ErrorNotice, Icon } from "../ui";
   import { kindNames, m } from "./messages";
@@ -28,7 +28,7 @@
     ...(results.data?.hits ?? []).map((hit) => ({
       kind: translate(kindNames, hit.kind),
       name: hit.name || hit.id,
-      context: [hit.namespace, hit.group, hit.topic].filter(Boolean).join(" · "),
+      context: [hit.namespace && namespaceLabel(hit.namespace), hit.group, hit.topic].filter(Boolean).join(" · "),
       link: linkTo(hit),
     })),
   ]);

@@ -1,11 +1,14 @@
 <!-- @component A modal form or confirmation. Its content exists only while it is open. -->
 <script lang="ts" generics="Result">
-  import { common, refresh, roleNames, session, stripBidi, toast } from "../lib";
+  import { untrack } from "svelte";
+  import { common, holdUpdates, refresh, RequestError, roleNames, session, stripBidi, toast } from "../lib";
   import Command from "./Command.svelte";
+  import ConflictView from "./ConflictView.svelte";
   import ErrorNotice from "./ErrorNotice.svelte";
   import Icon from "./Icon.svelte";
   import { m } from "./messages";
   import Notice from "./Notice.svelte";
+  import Skeleton from "./Skeleton.svelte";
   import type { DialogProps } from "./types";
 
   let { open = $bindable(), role = "operator", ...props }: DialogProps<Result> & { open: boolean } = $props();
@@ -15,13 +18,39 @@
   let error: unknown = $state.raw();
   let isBusy = $state(false);
 
+  let hasInput = false;
+  let asksToDiscard = $state(false);
+  const isReady = $derived(props.edit?.isReady ?? true);
+
   function show(dialog: HTMLDialogElement) {
     element = dialog;
     error = undefined;
+    hasInput = asksToDiscard = false;
     dialog.showModal();
-    // Without a field, the focus starts on Cancel for a destructive action and on the submit button otherwise.
-    const field = dialog.querySelector<HTMLElement>(".body :is(input, select, textarea):not(:disabled, [readonly])");
-    (field ?? dialog.querySelector<HTMLElement>("[data-default]"))?.focus();
+    // An update of the page could remove the row or button that owns this form.
+    if (untrack(() => props.run)) return holdUpdates();
+  }
+
+  $effect(() => {
+    if (open && isReady) focusFirst();
+  });
+
+  /** Without a field, the focus starts on Cancel for a destructive action and on the submit button otherwise. */
+  function focusFirst() {
+    const field = element?.querySelector<HTMLElement>(".body :is(input, select, textarea):not(:disabled, [readonly])");
+    (field ?? element?.querySelector<HTMLElement>("[data-default]"))?.focus();
+  }
+
+  function requestClose() {
+    if (hasInput && props.run) asksToDiscard = !asksToDiscard;
+    else close();
+  }
+
+  /** Handles the key instead of the event `cancel`, because browsers do not let a page prevent that event twice in a row. */
+  function onkeydown(event: KeyboardEvent) {
+    if (!open || !hasInput || event.key !== "Escape" || event.defaultPrevented || event.isComposing) return;
+    event.preventDefault();
+    requestClose();
   }
 
   function close() {
@@ -52,23 +81,36 @@
   }
 </script>
 
+<svelte:window {onkeydown} />
+
 {#if open}
   <dialog class:wide={props.wide} aria-labelledby={id} onclose={(event) => event.target === element && (open = false)} {@attach show}>
-    <form {onsubmit}>
+    <form {onsubmit} oninput={() => (hasInput = true)}>
       <div class="head">
         <h2 {id}>{stripBidi(props.title)}</h2>
-        <button type="button" class="ghost icon small" aria-label={common.close} onclick={close}><Icon name="close" /></button>
+        <button type="button" class="ghost icon small" aria-label={common.close} onclick={requestClose}><Icon name="close" /></button>
       </div>
       <div class="body stack">
         {#if props.effect && props.danger}<Notice tone="warn">{stripBidi(props.effect)}</Notice>
         {:else if props.effect}<p>{stripBidi(props.effect)}</p>{/if}
-        {@render props.children?.()}
-        {#if props.command}
+        {#if props.edit}<ConflictView edit={props.edit} onresolved={() => (error = undefined)} />{/if}
+        {#if isReady}{@render props.children?.()}
+        {:else if props.edit?.loadError}<ErrorNotice error={props.edit.loadError} />
+        {:else}<Skeleton />{/if}
+        {#if props.command && isReady}
           <div class="stack command"><span class="muted small">{m.command}</span><Command command={props.command} /></div>
         {/if}
       </div>
-      {#if error}<div class="error"><ErrorNotice {error} /></div>{/if}
-      {#if props.run}
+      {#if error && !(props.edit?.conflict && error instanceof RequestError && error.status === 409)}
+        <div class="error"><ErrorNotice {error} /></div>
+      {/if}
+      {#if asksToDiscard}
+        <div class="foot row" role="alert">
+          <strong>{m.unsavedInput}</strong>
+          <button type="button" class="push danger" onclick={close}>{m.discardInput}</button>
+          <button type="button" onclick={() => (asksToDiscard = false)} {@attach (button) => button.focus()}>{m.keepEditing}</button>
+        </div>
+      {:else if props.run}
         <div class="foot row">
           {#if !session.can(role)}<span class="muted small">{m.needsRole(roleNames[role])}</span>{/if}
           <button type="button" class="push" data-default={props.danger || undefined} onclick={close}>{common.cancel}</button>
@@ -76,7 +118,7 @@
             class="primary"
             class:danger={props.danger}
             data-default
-            disabled={props.invalid || !session.can(role)}
+            disabled={props.invalid || !isReady || !session.can(role)}
             aria-busy={isBusy}
           >
             {props.submit ?? common.save}

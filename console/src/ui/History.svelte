@@ -1,7 +1,7 @@
 <!-- @component The entries of this node's audit log that concern an object, newest first. -->
 <script lang="ts">
   import type { Snippet } from "svelte";
-  import { common, pagedList, session, type Query } from "../lib";
+  import { common, get, pagedList, pollWith, session, url, type Query } from "../lib";
   import type { AuditEntry, AuditLog } from "../lib/api";
   import Badge from "./Badge.svelte";
   import Empty from "./Empty.svelte";
@@ -16,11 +16,20 @@
     /** Further query parameters of `/audit`. */
     filters?: Query;
     toolbar?: Snippet;
+    /** Lists those of the newest entries of several objects that `select` returns. */
+    combined?: { objects: string[]; select: (entries: AuditEntry[]) => AuditEntry[] };
   }
-  const { object, filters, toolbar }: Props = $props();
+  const { object, filters, toolbar, combined }: Props = $props();
 
   const query = () => ({ object, ...filters });
-  const list = pagedList<AuditLog>(() => session.can("admin") && "/audit", query, { intervalMs: 5000 });
+  const list = pagedList<AuditLog>(() => session.can("admin") && !combined && "/audit", query, { intervalMs: 5000 });
+  const candidates = pollWith(() => session.can("admin") && combined?.objects.join(" "), 5000, async () => {
+    const logs = await Promise.all((combined?.objects ?? []).map((object) => get<AuditLog>(url("/audit", { object, limit: 1000 }))));
+    const unique = new Map(logs.flatMap((log) => log.changes).map((entry) => [JSON.stringify(entry), entry]));
+    return { body: [...unique.values()].sort((left, right) => Date.parse(left.time) - Date.parse(right.time)) };
+  });
+  const entries = $derived(combined ? candidates.data && combined.select(candidates.data) : list.data?.changes);
+  const isWholeLog = $derived(!object && !combined);
   const columns: Column<AuditEntry>[] = [
     { title: common.time, value: (entry) => entry.time },
     { title: common.user, value: (entry) => entry.who },
@@ -41,12 +50,13 @@
 {#if session.can("admin")}
   <Table
     label={common.history}
-    {list}
-    rows={list.data?.changes.toReversed()}
+    list={combined ? undefined : list}
+    resource={candidates}
+    rows={entries?.toReversed()}
     {columns}
     {toolbar}
-    search={object ? undefined : common.search}
-    exportName={object ? undefined : "audit"}
+    search={isWholeLog ? common.search : undefined}
+    exportName={isWholeLog ? "audit" : undefined}
     empty={m.noChanges}
   >
     {#snippet row(entry)}

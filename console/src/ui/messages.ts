@@ -57,4 +57,34 @@ export const m = defineMessages({
   anonymous: ["No login", "未登录"],
   noChanges: ["No changes were made through this node", "没有通过此节点进行的变更"],
   auditNeedsAdmin: ["Only administrators can read the audit log", "只有管理员可以查看审计日志"],
+  conflict: ["Conflict", "编辑冲突"],
+  whenOpened: ["When you started editing", "开始编辑时"],
+  storedNow: ["Stored now", "当前已保存"],
+  hiddenChange: ["The change is in a part that this form does not show.", "该修改位于此表单未显示的部分。"],
+  merge: ["Merge and continue", "合并后继续"],
+  keepMine: ["Continue with my input", "以我的输入继续"],
+  replaceExisting: ["Continue and replace it", "继续并替换"],
+  createAgain: ["Continue and create it again", "继续并重新创建"],
+  discardInput: ["Discard my input", "放弃我的输入"],
+  keepEditing: ["Keep editing", "继续编辑"],
+  unsavedInput: ["Your input has not been saved.", "您的输入尚未保存。"],
+  logInAgain: ["Log in again in a new tab", "在新标签页中重新登录"],
+  inputIsKept: ["Your input stays here. After the login, return and submit it again.", "您的输入会保留在此处。登录后请返回并再次提交。"],
+  tabHint: ["Tab indents. To leave the editor, press Esc and then Tab.", "按 Tab 缩进。如需离开编辑器，请先按 Esc 再按 Tab。"],
+});
+
+export const conflictTitles = defineMessages({
+  changed: ["This object was changed after you opened it. Nothing was saved.", "该对象在您打开后已被修改，本次更改未保存。"],
+  created: ["An object with this name already exists. Nothing was saved.", "已存在同名对象，本次更改未保存。"],
+  deleted: ["This object was deleted after you opened it. Nothing was saved.", "该对象在您打开后已被删除，本次更改未保存。"],
+});
+
+export const conflictHints = defineMessages({
+  changed: ["Merge the change below into your input, check the result, and save again.", "请将下面的修改合并到您的输入中，确认后再次保存。"],
+  overlapping: [
+    "You have changed the same part. If you continue, your input replaces that part, and the rest is merged.",
+    "您也修改了相同的部分。继续后，该部分以您的输入为准，其余修改将被合并。",
+  ],
+  created: ["Choose another name, or replace it.", "请使用其他名称，或替换该对象。"],
+  deleted: ["You can create it again from your input.", "可以用您的输入重新创建。"],
 });

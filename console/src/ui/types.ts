@@ -1,5 +1,6 @@
 import type { Snippet } from "svelte";
 import type { UserRole } from "../lib/api";
+import type { EditState } from "../lib/edit.svelte";
 import type { Cell } from "../lib/export";
 
 export type Tone = "neutral" | "info" | "good" | "warn" | "bad";
@@ -30,6 +31,8 @@ export interface DialogProps<Result> {
   submit?: string;
   /** Performs the action. If it throws, the dialog shows the error and keeps its input. Without it, the dialog only shows content. */
   run?: () => Promise<Result>;
+  /** The state of a form that creates or changes an object. The dialog shows its loading state and its conflicts. */
+  edit?: EditState;
   /** The text of the toast that confirms success. */
   done?: string | ((result: Result) => string);
   /** Called after the dialog has closed on success, for example to navigate. */

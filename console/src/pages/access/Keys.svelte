@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, common, DASH, fetched, pagedList, url, type Rows } from "../../lib";
+  import { cli, common, DASH, Edit, get, pagedList, url, type Rows } from "../../lib";
   import type { AccessKey } from "../../lib/api";
   import { Action, Detail, Details, Dialog, Field, Notice, Table, type Column } from "../../ui";
   import { createKey, deleteKey, KINDS } from "./access-keys";
@@ -14,8 +14,17 @@
     { title: common.actions, hideTitle: true },
   ];
 
-  let form = $state({ kind: "mq" as AccessKey["kind"], name: "", permissions: "" });
-  const similar = fetched<Rows<AccessKey>>(() => form.name && url("/access-keys", { contains: form.name }));
+  const edit = new Edit({
+    blank: { kind: "mq" as AccessKey["kind"], name: "", permissions: "" },
+    labels: { kind: [m.usedBy, keyKinds], name: m.accessKey, permissions: m.permissions },
+    async read({ kind, name }) {
+      const { rows } = await get<Rows<AccessKey>>(url("/access-keys", { contains: name }));
+      const stored = rows.find((key) => key.kind === kind && key.name === name);
+      // A key is never edited. The user may only confirm that a new one replaces it.
+      return stored && { form: { kind, name, permissions: stored.permissions.join(" ") }, version: undefined };
+    },
+  });
+  const form = $derived(edit.form);
   let secret = $state("");
   const draft = $derived({ ...form, permissions: form.kind === "mq" ? form.permissions.split(/\s+/).filter(Boolean) : [] });
 </script>
@@ -37,8 +46,9 @@
       label={m.createKey}
       submit={common.create}
       command={form.name && cli(form.kind, "key", "put", form.name, ...draft.permissions)}
-      onopen={() => (form = { kind: "mq", name: "", permissions: "" })}
-      run={() => createKey(draft)}
+      {edit}
+      onopen={() => edit.start()}
+      run={() => edit.save((_, { version }) => createKey(draft, version))}
       ondone={(created) => (secret = created)}
     >
       <Field label={m.usedBy} options={kinds} hint={creationEffects[form.kind]} bind:value={form.kind} />
@@ -46,7 +56,7 @@
       {#if form.kind === "mq"}
         <Field label={m.permissions} hint={m.permissionsHint} placeholder="send:orders" mono required bind:value={form.permissions} />
       {/if}
-      {#if similar.data?.rows.some(({ kind, name }) => kind === form.kind && name === form.name)}<Notice tone="warn">{m.replacesKey}</Notice>{/if}
+      {#if edit.conflict || edit.base.version !== 0}<Notice tone="warn">{m.replacesKey}</Notice>{/if}
     </Action>
   {/snippet}
   {#snippet row(key)}

@@ -1,6 +1,6 @@
 <!-- @component Creates a user, or edits `user`. -->
 <script lang="ts">
-  import { cli, common, get, path, put, roleNames, url } from "../../lib";
+  import { cli, common, Edit, get, path, put, roleNames, url } from "../../lib";
   import type { User, UserList, UserRole } from "../../lib/api";
   import { Action, Field, type Option } from "../../ui";
   import { m, roleHints } from "./messages";
@@ -11,7 +11,15 @@
 
   const { user }: { user?: User } = $props();
 
-  let form = $state({ name: "", password: "", role: "viewer" as UserRole | null, namespaces: "" });
+  const edit = new Edit({
+    blank: { name: "", password: "", role: "viewer" as UserRole | null, namespaces: "" },
+    labels: { name: m.userName, role: [m.role, roleNames], namespaces: m.limitNamespaces },
+    async read({ name }) {
+      const stored = (await get<UserList>(url("/config/v1/users", { contains: name }))).users.find((other) => other.name === name);
+      return stored && toStored(stored);
+    },
+  });
+  const form = $derived(edit.form);
 
   const roles: Option<UserRole | null>[] = [
     ...ROLES.map((value) => ({ value, label: roleNames[value] })),
@@ -24,17 +32,14 @@
     return form.role ? cli("user", "put", form.name, { role: form.role, namespace }) : cli("config", "user", "put", form.name);
   });
 
-  function onopen() {
-    form = { name: user?.name ?? "", password: "", role: user ? user.role : "viewer", namespaces: user?.namespaces.join(", ") ?? "" };
+  function toStored({ name, role, namespaces, version }: User & { version?: number }) {
+    return { form: { name, password: "", role: role ?? null, namespaces: namespaces.join(", ") }, version };
   }
 
-  async function run() {
-    const { name, password, role } = form;
-    // The route also changes an existing user, which would silently replace a password.
-    const similar = user ? [] : (await get<UserList>(url("/config/v1/users", { contains: name }))).users;
-    if (similar.some((other) => other.name === name)) throw new Error(m.exists(name));
-    await put(path`/config/v1/users/${name}`, { password: password || undefined, role, namespaces });
-  }
+  const run = () =>
+    edit.save(({ name, password, role }, { version }) =>
+      put(url(path`/config/v1/users/${name}`, { expected_version: version }), { password: password || undefined, role, namespaces }),
+    );
 </script>
 
 <Action
@@ -46,7 +51,8 @@
   title={user && m.editUser(user.name)}
   submit={user ? common.save : common.create}
   command={form.name && command}
-  {onopen}
+  {edit}
+  onopen={() => (user ? edit.load({ name: user.name }) : edit.start())}
   {run}
   done={m.savedUser(form.name)}
 >

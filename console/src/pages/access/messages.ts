@@ -10,7 +10,6 @@ export const m = defineMessages({
   users: ["Users", "用户"],
   userName: ["User name", "用户名"],
   invalidName: ["Use up to 64 bytes, without spaces.", "最多 64 字节，不能包含空格。"],
-  exists: [(name: string) => `${name} already exists.`, (name) => `${name} 已存在。`],
   password: ["Password", "密码"],
   newPassword: ["New password", "新密码"],
   keepPassword: [

@@ -1,6 +1,6 @@
 <!-- @component Lists the configurations that differ between two namespaces. -->
 <script lang="ts">
-  import { cli, common, fetched, formatNumber, namespaceId, param, route, url } from "../../lib";
+  import { cli, common, fetched, formatNumber, namespaceId, namespaceLabel, param, route, url } from "../../lib";
   import type { ConfigItem, ConfigItemList, NamespaceList } from "../../lib/api";
   import { Badge, Command, Dialog, Diff, ErrorNotice, Notice, Select, Table, type Column } from "../../ui";
   import { itemPath, releaseLanguage } from "./item";
@@ -34,7 +34,7 @@
     }
     return [...pairs.values()].filter((pair) => pair.left?.live?.md5 !== pair.right?.live?.md5);
   });
-  const status = (pair: Pair) => (pair.left && pair.right ? m.different : m.onlyIn(pair.left ? left : right));
+  const status = (pair: Pair) => (pair.left && pair.right ? m.different : m.onlyIn(namespaceLabel(pair.left ? left : right)));
   const columns: Column<Pair>[] = [
     { title: m.dataId, sort: "data_id", value: (pair) => pair.data_id },
     { title: m.group, sort: "group", value: (pair) => pair.group },
@@ -78,8 +78,8 @@
     <Diff
       before={before.data?.live?.content ?? ""}
       after={after.data?.live?.content ?? ""}
-      beforeLabel={left}
-      afterLabel={right}
+      beforeLabel={namespaceLabel(left)}
+      afterLabel={namespaceLabel(right)}
       language={releaseLanguage(item, item.live)}
     />
   {/if}

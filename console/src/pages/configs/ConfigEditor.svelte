@@ -1,12 +1,14 @@
 <!-- @component The page that creates a configuration, or edits the one that `key` names. -->
 <script lang="ts">
+  import { untrack } from "svelte";
   import { common, href, live, namespaceId, navigate, route } from "../../lib";
   import type { ConfigItem } from "../../lib/api";
-  import { Badge, Card, Diff, Editor, Field, Load, NamespaceBadge, Notice, Page, type SyntaxProblem } from "../../ui";
+  import { Badge, ConflictView, Editor, Field, Load, NamespaceBadge, Notice, Page, type SyntaxProblem } from "../../ui";
   import { Draft, drafts } from "./draft.svelte";
-  import { DEFAULT_GROUP, FORMATS, itemLink, itemPath, languageOf, nameError, ROLLOUT, type ItemKey } from "./item";
+  import { DEFAULT_GROUP, FORMATS, itemLink, itemPath, languageOf, nameError, releaseAfterGray, ROLLOUT, type ItemKey } from "./item";
   import { m } from "./messages";
   import NamespaceField from "./NamespaceField.svelte";
+  import OutdatedGray from "./OutdatedGray.svelte";
   import PublishAction from "./PublishAction.svelte";
 
   const { key }: { key?: ItemKey } = $props();
@@ -19,14 +21,13 @@
   let rejected: { problem: SyntaxProblem; content: string; format: string } | undefined = $state.raw();
 
   const resource = live<ConfigItem>(() => key && itemPath(key));
-  const edited = (item: ConfigItem | undefined) => (startsGray && item?.grays[ROLLOUT]?.release) || item?.live;
-  const version = (item: ConfigItem | undefined) => `${item?.live?.md5} ${item?.grays[ROLLOUT]?.release.md5}`;
-  const isOutdated = $derived(!!draft && !!resource.data && version(draft.base) !== version(resource.data));
+  const laterRelease = $derived(startsGray ? releaseAfterGray(draft?.item, ROLLOUT) : undefined);
   const crumbs = $derived([{ label: m.title, href: href("configs") }, ...(key ? [{ label: key.data_id, href: itemLink(key) }] : [])]);
 
   function start() {
     const newKey = { namespace: namespaceId(route.namespace), group: DEFAULT_GROUP, data_id: "" };
-    draft = new Draft(key ?? newKey, resource.data, edited(resource.data));
+    draft = new Draft(key ?? newKey, startsGray);
+    if (resource.data) draft.follow(resource.data);
     drafts.set(draftId, draft);
   }
 
@@ -36,8 +37,11 @@
   }
 
   $effect.pre(() => {
-    // Until the user types, the editor follows the current release.
-    if (draft ? isOutdated && !draft.isChanged : !key || resource.data) start();
+    const item = resource.data;
+    untrack(() => {
+      if (draft && item) draft.follow(item);
+      else if (!draft && (item || !key)) start();
+    });
   });
 </script>
 
@@ -49,7 +53,8 @@
   {#snippet actions()}
     <button type="button" onclick={() => leave(key ? itemLink(key) : href("configs"))}>{common.cancel}</button>
     {#if draft}
-      {@const { content, format } = draft}
+      {@const { format } = draft}
+      {@const { content } = draft.form}
       <PublishAction {draft} {startsGray} onrejected={(problem) => (rejected = { problem, content, format })} ondone={leave} />
     {/if}
   {/snippet}
@@ -58,23 +63,9 @@
     {#if draft === saved}
       <Notice><div class="row">{m.draftRestored}<button type="button" class="small" onclick={start}>{m.discard}</button></div></Notice>
     {/if}
-    {#if draft.about.encrypted_data_key}<Notice tone="warn">{m.encrypted}</Notice>{/if}
-    {#if isOutdated}
-      <Card>
-        <Notice tone="warn"><strong>{m.changedMeanwhile}</strong> {m.mergeHint}</Notice>
-        <Diff
-          before={edited(draft.base)?.content ?? ""}
-          after={edited(resource.data)?.content ?? ""}
-          beforeLabel={m.whenOpened}
-          afterLabel={[m.currentRelease, edited(resource.data)?.about.author].filter(Boolean).join(" · ")}
-          language={languageOf(draft.format)}
-        />
-        <div class="row">
-          <button type="button" onclick={() => (current.base = resource.data)}>{m.rebase}</button>
-          <button type="button" class="danger" onclick={start}>{m.discard}</button>
-        </div>
-      </Card>
-    {/if}
+    {#if draft.isEncrypted}<Notice tone="warn">{m.encrypted}</Notice>{/if}
+    {#if laterRelease}<OutdatedGray live={laterRelease} />{/if}
+    {#if key}<ConflictView edit={draft} />{/if}
     <div class="card padded stack" data-unsaved={draft.isChanged || undefined}>
       {#if !key}
         <div class="fields">
@@ -93,19 +84,19 @@
         <Field
           label={m.format}
           options={[...new Set([...FORMATS, draft.format])]}
-          bind:value={() => current.format, (type) => (current.about.type = type)}
+          bind:value={() => current.format, (type) => (current.form.type = type)}
         />
-        <Field label={m.application} bind:value={draft.about.application} />
-        <Field label={m.tags} bind:value={draft.about.tags} />
-        <Field label={common.description} bind:value={draft.about.description} />
+        <Field label={m.application} bind:value={draft.form.application} />
+        <Field label={m.tags} bind:value={draft.form.tags} />
+        <Field label={common.description} bind:value={draft.form.description} />
       </div>
       <Editor
         label={m.content}
         language={languageOf(draft.format)}
-        problem={rejected?.content === draft.content && rejected.format === draft.format ? rejected.problem : undefined}
-        readonly={!!draft.about.encrypted_data_key}
+        problem={rejected?.content === draft.form.content && rejected.format === draft.format ? rejected.problem : undefined}
+        readonly={draft.isEncrypted}
         minHeight={360}
-        bind:value={draft.content}
+        bind:value={draft.form.content}
       />
     </div>
   {:else}

@@ -9,7 +9,6 @@
     Details,
     Editor,
     Empty,
-    History,
     Icon,
     Load,
     NamespaceBadge,
@@ -18,6 +17,7 @@
     Tabs,
     Time,
   } from "../../ui";
+  import ConfigHistory from "./ConfigHistory.svelte";
   import DeleteAction from "./DeleteAction.svelte";
   import GrayReleases from "./GrayReleases.svelte";
   import { editLink, itemLink, itemPath, releaseLanguage, type ItemKey } from "./item";
@@ -60,7 +60,7 @@
           {#if tab === "releases"}<Releases {item} listeners={listeners.data?.total ?? 0} />
           {:else if tab === "gray"}<GrayReleases {item} />
           {:else if tab === "listeners"}<Listeners {key} />
-          {:else if tab === "history"}<History object={key.data_id} />
+          {:else if tab === "history"}<ConfigHistory {key} />
           {:else}{@render content(item)}{/if}
         {/snippet}
       </Tabs>

@@ -1,13 +1,13 @@
 <script lang="ts">
   import { cli, common, del } from "../../lib";
   import { Action } from "../../ui";
-  import { itemName, itemPath, type ItemKey } from "./item";
+  import { itemLabel, itemName, itemPath, type ItemKey } from "./item";
   import { m } from "./messages";
 
   const NAMES_MAX = 5;
   const { items, small, ondone }: { items: ItemKey[]; small?: boolean; ondone?: () => void } = $props();
 
-  const names = $derived(items.slice(0, NAMES_MAX).map(itemName).join(", "));
+  const names = $derived(items.slice(0, NAMES_MAX).map(itemLabel).join(", "));
 
   async function run() {
     for (const target of items.map(itemPath)) await del(target);

@@ -1,11 +1,13 @@
 <script lang="ts">
-  import { cli, common, live, navigate, post, session } from "../../lib";
+  import { cli, common, live, navigate, session } from "../../lib";
   import type { Audience, ConfigItem, WatcherList } from "../../lib/api";
-  import { Action, Card, Detail, Details, Diff, Empty, Time } from "../../ui";
+  import { Action, Card, Detail, Details, Diff, Empty, Field, Time } from "../../ui";
   import AudienceFields from "./AudienceFields.svelte";
-  import { audienceFlags, describeAudience, editLink, itemName, itemPath, releaseLanguage, ROLLOUT } from "./item";
+  import { audienceFlags, describeAudience, editLink, itemLabel, itemName, itemPath, releaseAfterGray, releaseLanguage, ROLLOUT } from "./item";
   import ListenerTable from "./ListenerTable.svelte";
   import { m } from "./messages";
+  import OutdatedGray from "./OutdatedGray.svelte";
+  import { Review } from "./review";
 
   const { item }: { item: ConfigItem } = $props();
 
@@ -13,17 +15,21 @@
   const name = $derived(itemName(item));
   let audience: Audience = $state.raw({ percent: 10 });
 
-  const act = (action: string, body: object) => post(`${itemPath(item)}/${action}`, body);
+  let acceptsRevert = $state(false);
+  const review = new Review(() => item);
+
   const edit = () => navigate(editLink(item, { gray: true }));
 </script>
 
 {#each Object.entries(item.grays) as [gray, { release, audience: current }] (gray)}
   {@const flags = { gray: gray !== ROLLOUT && gray }}
   {@const progress = listeners.data?.grays[gray] ?? { clients: 0, current: 0 }}
-  {#snippet diff()}
+  {#snippet diff(shown: ConfigItem)}
+    {@const later = releaseAfterGray(shown, gray)}
+    {#if later}<OutdatedGray live={later} />{/if}
     <Diff
-      before={item.live?.content ?? ""}
-      after={release.content ?? ""}
+      before={shown.live?.content ?? ""}
+      after={shown.grays[gray]?.release.content ?? ""}
       beforeLabel={m.currentRelease}
       afterLabel={m.gray}
       language={releaseLanguage(item, release)}
@@ -34,9 +40,11 @@
       <Action
         danger
         label={m.halt}
-        effect={m.haltEffect(name)}
+        effect={m.haltEffect(itemLabel(item))}
         command={cli("config", "halt", name, flags)}
-        run={() => act("halt", { gray })}
+        edit={review}
+        onopen={() => review.load()}
+        run={() => review.act("halt", { gray })}
         done={m.halted}
       />
       {#if gray === ROLLOUT}<button type="button" disabled={!session.can("operator")} onclick={edit}>{common.edit}</button>{/if}
@@ -44,8 +52,12 @@
         label={m.changeAudience}
         submit={common.save}
         command={cli("config", "rollout", name, flags, audienceFlags(audience))}
-        onopen={() => (audience = current)}
-        run={() => act("rollout", { gray, audience })}
+        edit={review}
+        onopen={() => {
+          void review.load();
+          audience = current;
+        }}
+        run={() => review.act("rollout", { gray, audience })}
         done={m.audienceChanged}
       >
         <AudienceFields key={item} bind:audience />
@@ -54,12 +66,19 @@
         primary
         wide
         label={m.promote}
-        effect={m.promoteEffect(name)}
+        effect={m.promoteEffect(itemLabel(item))}
         command={cli("config", "rollout", name, { all: true }, flags)}
-        run={() => act("promote", { gray })}
+        invalid={!!releaseAfterGray(review.item, gray) && !acceptsRevert}
+        edit={review}
+        onopen={() => {
+          void review.load();
+          acceptsRevert = false;
+        }}
+        run={() => review.act("promote", { gray })}
         done={m.published(item.data_id)}
       >
-        {@render diff()}
+        {@render diff(review.item ?? item)}
+        {#if releaseAfterGray(review.item, gray)}<Field label={m.acceptRevert} type="checkbox" bind:value={acceptsRevert} />{/if}
       </Action>
     {/snippet}
     <Details>
@@ -71,7 +90,7 @@
         <progress aria-label={m.progress} value={progress.current} max={Math.max(1, progress.clients)}></progress>
       </Detail>
     </Details>
-    {@render diff()}
+    {@render diff(item)}
   </Card>
   <ListenerTable label={m.grayClients} heading resource={listeners} rows={listeners.data?.watchers.filter((one) => one.gray === gray)} />
 {:else}

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, common, DASH, del, formatNumber, href, pagedList, path, PUBLIC_NAMESPACE, put } from "../../lib";
+  import { cli, common, DASH, del, Edit, formatNumber, get, href, namespaceLabel, pagedList, path, PUBLIC_NAMESPACE, put, url } from "../../lib";
   import type { Namespace, NamespaceList } from "../../lib/api";
   import { NAMESPACE_TONES, namespaceTone, setNamespaceTone } from "../../lib/namespaces.svelte";
   import { Action, Copy, Field, NamespaceBadge, Page, Select, Table, type Column } from "../../ui";
@@ -17,16 +17,29 @@
     { title: common.actions, hideTitle: true },
   ];
 
-  let form = $state({ id: "", name: "", description: "", create: true });
+  const toStored = ({ id, name, description, version }: Namespace & { version?: number }) => ({ form: { id, name, description }, version });
+  const edit = new Edit({
+    blank: { id: "", name: "", description: "" },
+    labels: { id: m.namespaceId, name: common.name, description: common.description },
+    async read({ id }) {
+      const { namespaces } = await get<NamespaceList>(url("/config/v1/namespaces", { contains: id }));
+      const stored = namespaces.find((namespace) => namespace.id === id);
+      return stored && toStored(stored);
+    },
+  });
+  const form = $derived(edit.form);
   const saving = $derived({
+    edit,
     command: form.id && cli("config", "namespace", "put", form.id, { name: form.name, description: form.description }),
-    run: () => put(path`/config/v1/namespaces/${form.id}`, { name: form.name, description: form.description, create: form.create }),
+    run: () =>
+      edit.save(({ id, ...settings }, { version }) =>
+        put(url(path`/config/v1/namespaces/${id}`, { expected_version: version }), { ...settings, create: version === 0 }),
+      ),
     done: m.savedNamespace(form.id),
   });
 </script>
 
 {#snippet fields()}
-  {#if form.create}<Field label={m.namespaceId} hint={m.namespaceIdHint} required error={nameError(form.id)} bind:value={form.id} />{/if}
   <Field label={common.name} placeholder={form.id} bind:value={form.name} />
   <Field label={common.description} type="textarea" bind:value={form.description} />
 {/snippet}
@@ -38,16 +51,17 @@
       icon="plus"
       label={m.createNamespace}
       submit={common.create}
-      onopen={() => (form = { id: "", name: "", description: "", create: true })}
+      onopen={() => edit.start()}
       {...saving}
     >
+      <Field label={m.namespaceId} hint={m.namespaceIdHint} required error={nameError(form.id)} bind:value={form.id} />
       {@render fields()}
     </Action>
   {/snippet}
   <Table label={m.namespaces} {list} rows={list.data?.namespaces} {columns} key={({ id }) => id} search={common.search}>
     {#snippet row({ id, name, description, configs })}
       <td><a class="truncate" href={href("configs", { ns: id })}>{name}</a></td>
-      <td class="nowrap"><NamespaceBadge namespace={id} /> <Copy text={id} /></td>
+      <td class="nowrap"><NamespaceBadge namespace={id} showsId /> <Copy text={id} /></td>
       <td class="muted"><span class="truncate" title={description}>{description || DASH}</span></td>
       <td class="num">{formatNumber(configs)}</td>
       <td><Select label={m.color} options={tones} bind:value={() => namespaceTone(id), (tone) => setNamespaceTone(id, tone)} /></td>
@@ -56,9 +70,9 @@
           <Action
             small
             label={common.edit}
-            title={m.editNamespace(id)}
+            title={m.editNamespace(namespaceLabel(id))}
             submit={common.save}
-            onopen={() => (form = { id, name, description, create: false })}
+            onopen={() => edit.load({ id })}
             {...saving}
           >
             {@render fields()}
@@ -67,8 +81,8 @@
             small
             danger
             label={common.delete}
-            title={m.deleteNamespace(id)}
-            effect={m.deleteNamespaceEffect(id)}
+            title={m.deleteNamespace(namespaceLabel(id))}
+            effect={m.deleteNamespaceEffect(namespaceLabel(id))}
             command={cli("config", "namespace", "delete", id)}
             run={() => del(path`/config/v1/namespaces/${id}`)}
             done={m.deletedNamespace(id)}

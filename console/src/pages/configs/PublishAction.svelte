@@ -1,11 +1,11 @@
 <!-- @component Shows the diff of a draft, and publishes it to all clients or as a gray release. -->
 <script lang="ts">
-  import { cli, fetched, put, RequestError } from "../../lib";
+  import { cli, fetched, put, RequestError, url } from "../../lib";
   import type { Audience, WatcherList } from "../../lib/api";
   import { Action, Diff, Notice, Segmented, type SyntaxProblem } from "../../ui";
   import AudienceFields from "./AudienceFields.svelte";
   import type { Draft } from "./draft.svelte";
-  import { audienceFlags, itemLink, itemName, itemPath, languageOf, nameError, ROLLOUT } from "./item";
+  import { audienceFlags, itemLabel, itemLink, itemName, itemPath, languageOf, nameError, ROLLOUT } from "./item";
   import { m } from "./messages";
 
   interface Props {
@@ -23,11 +23,11 @@
   /** Changes each time the dialog opens, which counts the listeners again. */
   let listenersPath = $state("");
 
-  const { key, base } = $derived(draft);
+  const { key, item: base, form } = $derived(draft);
   const listeners = fetched<WatcherList>(() => listenersPath);
   const isNamed = $derived([key.group, key.data_id].every((name) => name && !nameError(name)));
   const inGray = $derived(Object.values(listeners.data?.grays ?? {}).reduce((sum, gray) => sum + gray.clients, 0));
-  const flags = $derived({ type: draft.format, description: draft.about.description, expect: draft.expectedMd5(isGray) });
+  const flags = $derived({ type: draft.format, description: form.description, expect: draft.expectedMd5(isGray) });
 
   function onopen() {
     isGray = startsGray;
@@ -36,15 +36,17 @@
   }
 
   async function run() {
-    const release = { ...draft.about, type: draft.format, content: draft.content, audience: isGray ? audience : undefined };
     const link = itemLink(key, { tab: isGray && "gray" });
     try {
-      await put(itemPath(key), { ...release, expected_md5: draft.expectedMd5(isGray) });
+      await draft.save((form, { version }) => {
+        const release = { ...form, type: draft.format, audience: isGray ? audience : undefined, expected_md5: draft.expectedMd5(isGray) };
+        return put(url(itemPath(key), { expected_version: version }), release);
+      });
       return link;
     } catch (error) {
-      if (!(error instanceof RequestError)) throw error;
-      if (error.reason === "syntax_error") onrejected({ line: Number(error.args.line), message: error.args.detail ?? error.message });
-      throw error.reason === "edit_conflict" && !base ? new Error(m.existsAlready) : error;
+      const isInvalid = error instanceof RequestError && error.reason === "syntax_error";
+      if (isInvalid) onrejected({ line: Number(error.args.line), message: error.args.detail ?? error.message });
+      throw error;
     }
   }
 </script>
@@ -53,10 +55,11 @@
   primary
   wide
   label={m.review}
-  title={m.publishTitle(itemName(key))}
+  title={m.publishTitle(itemLabel(key))}
   submit={m.publish}
-  disabled={!isNamed || !draft.content || !!draft.about.encrypted_data_key}
+  disabled={!isNamed || !form.content || draft.isEncrypted}
   command={cli("config", "put", itemName(key), `./${key.data_id}`, flags, isGray && audienceFlags(audience))}
+  edit={draft}
   {onopen}
   {run}
   done={m.published(key.data_id)}
@@ -64,7 +67,7 @@
 >
   <Diff
     before={base?.live?.content ?? ""}
-    after={draft.content}
+    after={form.content}
     beforeLabel={base?.live ? m.releaseNumber(base.live.number) : m.nothing}
     afterLabel={m.yourChanges}
     language={languageOf(draft.format)}

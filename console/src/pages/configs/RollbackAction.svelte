@@ -1,9 +1,10 @@
 <script lang="ts">
-  import { cli, fetched, post } from "../../lib";
+  import { cli, fetched } from "../../lib";
   import type { ConfigItem, Release } from "../../lib/api";
   import { Action, Diff, Load } from "../../ui";
-  import { itemName, itemPath, releaseLanguage } from "./item";
+  import { itemLabel, itemName, itemPath, releaseLanguage } from "./item";
   import { m } from "./messages";
+  import { Review } from "./review";
 
   interface Props {
     item: ConfigItem;
@@ -15,9 +16,9 @@
   }
   const { item, number, listeners, disabled, standalone = false }: Props = $props();
 
-  /** The current release at the time the dialog opened. The rollback fails if it has changed since. */
-  let reviewed: Release | null | undefined = $state.raw();
-  const target = fetched<Release>(() => reviewed !== undefined && `${itemPath(item)}/releases/${number}`);
+  const review = new Review(() => item);
+  const reviewed = $derived(review.item?.live);
+  const target = fetched<Release>(() => review.item && `${itemPath(item)}/releases/${number}`);
 </script>
 
 <Action
@@ -27,11 +28,12 @@
   label={standalone ? m.rollBackTitle(number) : m.rollBack}
   submit={m.rollBack}
   title={m.rollBackTitle(number)}
-  effect="{m.rollBackEffect(itemName(item), number)} {Object.keys(item.grays).length ? m.graysRemain : m.listenersReceive(listeners)}"
+  effect="{m.rollBackEffect(itemLabel(item), number)} {Object.keys(item.grays).length ? m.graysRemain : m.listenersReceive(listeners)}"
   command={cli("config", "rollback", itemName(item), { to: number })}
   invalid={!target.data}
-  onopen={() => (reviewed = item.live)}
-  run={() => post(`${itemPath(item)}/rollback`, { number, expected_md5: reviewed?.md5 ?? "" })}
+  edit={review}
+  onopen={() => review.load()}
+  run={() => review.act("rollback", { number, expected_md5: reviewed?.md5 ?? "" })}
   done={m.rolledBack(item.data_id, number)}
 >
   <Load resource={target}>

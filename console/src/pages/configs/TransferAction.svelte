@@ -1,6 +1,6 @@
 <!-- @component Clones `items` to a namespace, or imports a zip file if there are none. A dry run previews the conflicts. -->
 <script lang="ts">
-  import { cli, common, namespaceId, path, post, route, url } from "../../lib";
+  import { cli, common, namespaceId, namespaceLabel, path, post, route, url } from "../../lib";
   import type { TransferReport } from "../../lib/api";
   import { Action, Field } from "../../ui";
   import { itemName, nameError, type ItemKey } from "./item";
@@ -42,7 +42,7 @@
 
   async function run() {
     const result = await post<TransferReport>(url(base, { policy: form.policy }), body);
-    if (!result.aborted) return m.transferred(result.written, form.target);
+    if (!result.aborted) return m.transferred(result.written, namespaceLabel(form.target));
     report = result;
     throw new Error(m.aborted(result.written));
   }

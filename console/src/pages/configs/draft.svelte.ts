@@ -1,44 +1,64 @@
 // Unpublished edits. They are kept in memory, so that they survive navigation and a change of language.
 
-import type { ConfigItem, Release, ReleaseMetadata } from "../../lib/api";
-import { DEFAULT_GROUP, formatOfName, ROLLOUT, type ItemKey } from "./item";
+import { common, Edit, get, type Stored } from "../../lib";
+import type { ConfigItem } from "../../lib/api";
+import { formatOfName, itemPath, ROLLOUT, versionOf, type ItemKey } from "./item";
+import { m } from "./messages";
 
-const NO_METADATA: ReleaseMetadata = { type: "", tags: "", description: "", application: "", encrypted_data_key: "", author: "" };
+const BLANK = { content: "", type: "", tags: "", description: "", application: "" };
+type ReleaseForm = typeof BLANK;
 
-export class Draft {
-  key: ItemKey = $state({ namespace: "", group: DEFAULT_GROUP, data_id: "" });
-  content = $state("");
-  about = $state({ ...NO_METADATA });
-  /** The item on which the edit is based. A publish fails if the item has changed since. */
-  base: ConfigItem | undefined = $state.raw();
-  readonly #original: string;
+/** The edit of a configuration's current release, or of its gray release if `startsGray` is set and there is one. */
+export class Draft extends Edit<ReleaseForm, ConfigItem> {
+  /** The user can change it only for a new configuration. */
+  readonly key: ItemKey;
+  readonly #startsGray: boolean;
 
-  constructor(key: ItemKey, base?: ConfigItem, from?: Release | null) {
-    this.key = { ...key };
-    this.base = base;
-    this.content = from?.content ?? "";
-    // The node fills in the author.
-    this.about = { ...(from?.about ?? NO_METADATA), author: "" };
-    this.#original = this.#fingerprint();
+  constructor(initialKey: ItemKey, startsGray: boolean) {
+    const key = $state({ ...initialKey });
+    super({
+      blank: BLANK,
+      texts: ["content"],
+      labels: { type: m.format, tags: m.tags, description: common.description, application: m.application },
+      read: async () => toStored(await get<ConfigItem>(itemPath(key)), startsGray),
+    });
+    this.key = key;
+    this.#startsGray = startsGray;
   }
 
-  #fingerprint(): string {
-    return JSON.stringify([this.content, this.about]);
+  /** The item on which the edit is based. */
+  get item(): ConfigItem | undefined {
+    return this.base.source;
   }
 
-  get isChanged(): boolean {
-    return this.#fingerprint() !== this.#original;
+  get isEncrypted(): boolean {
+    return !!editedRelease(this.item, this.#startsGray)?.about.encrypted_data_key;
   }
 
   /** The selected format, or else the one that the data ID implies. */
   get format(): string {
-    return this.about.type || (formatOfName(this.key.data_id) ?? "text");
+    return this.form.type || (formatOfName(this.key.data_id) ?? "text");
+  }
+
+  /** Follows the stored item until the user types. After that, a change of the item is a conflict. */
+  follow(item: ConfigItem): void {
+    const current = toStored(item, this.#startsGray);
+    if (this.isChanged) this.compareWith(current);
+    else this.start(current);
   }
 
   /** Returns the MD5 that the replaced release must have. An empty string means that it must not exist. */
   expectedMd5(isGray: boolean): string {
-    return (isGray ? this.base?.grays[ROLLOUT]?.release : this.base?.live)?.md5 ?? "";
+    return (isGray ? this.item?.grays[ROLLOUT]?.release : this.item?.live)?.md5 ?? "";
   }
+}
+
+const editedRelease = (item: ConfigItem | undefined, startsGray: boolean) => (startsGray && item?.grays[ROLLOUT]?.release) || item?.live;
+
+function toStored(item: ConfigItem, startsGray: boolean): Stored<ReleaseForm, ConfigItem> {
+  const release = editedRelease(item, startsGray);
+  const { type, tags, description, application } = release?.about ?? BLANK;
+  return { form: { content: release?.content ?? "", type, tags, description, application }, version: versionOf(item), source: item };
 }
 
 /** The drafts by the route of their editor. */

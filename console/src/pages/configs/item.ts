@@ -1,7 +1,7 @@
 // Names, paths and formats of configurations.
 
-import { href, namespaceId, path, type Query } from "../../lib";
-import type { Audience, Release } from "../../lib/api";
+import { href, namespaceId, namespaceLabel, path, type Query } from "../../lib";
+import type { Audience, ConfigItem, Release } from "../../lib/api";
 import type { Language } from "../../ui";
 import { m } from "./messages";
 
@@ -17,10 +17,21 @@ export const ROLLOUT = "rollout";
 export const FORMATS = ["yaml", "properties", "json", "toml", "xml", "html", "text"];
 
 export const itemName = (key: ItemKey) => `${namespaceId(key.namespace)}/${key.group}/${key.data_id}`;
+/** The name for titles and sentences. Commands need `itemName`. */
+export const itemLabel = (key: ItemKey) => `${namespaceLabel(key.namespace)}/${key.group}/${key.data_id}`;
 export const itemPath = (key: ItemKey) => path`/config/v1/items/${namespaceId(key.namespace)}/${key.group}/${key.data_id}`;
 export const itemLink = (key: ItemKey, query?: Query) => href(["configs", namespaceId(key.namespace), key.group, key.data_id], query);
 export const editLink = (key: ItemKey, query?: Query) =>
   href(["configs", namespaceId(key.namespace), key.group, key.data_id, "edit"], query);
+
+/** Returns the value for `expected_version`. A deleted item has only its history, and counts as absent. */
+export const versionOf = (item: ConfigItem) => (item.live || Object.keys(item.grays).length ? item.revision : 0);
+
+/** Returns the current release if promoting the gray release would revert it, because it was published later. */
+export function releaseAfterGray(item: ConfigItem | undefined, gray: string): Release | undefined {
+  const release = item?.grays[gray]?.release;
+  return release && item.live && item.live.number > release.number && item.live.md5 !== release.md5 ? item.live : undefined;
+}
 
 /** Returns an error if a namespace, group or data ID has a character that the node rejects. */
 export const nameError = (name: string) => !/^[\p{Alphabetic}\p{N}_.:-]*$/u.test(name) && m.invalidName;

@@ -53,11 +53,15 @@ export const m = defineMessages({
   ],
   graysRemain: ["Clients in a gray release keep their gray release.", "灰度范围内的客户端仍使用灰度版本。"],
   replacesGray: ["This replaces the gray release that is in progress.", "这将替换正在进行的灰度发布。"],
-  changedMeanwhile: ["This configuration was changed while you were editing it.", "在您编辑期间，该配置已被修改。"],
-  existsAlready: ["A configuration with this name already exists.", "已存在同名配置。"],
-  mergeHint: ["Copy the changes below into your version, and then continue.", "请将下面的变更合并到您的内容中，然后继续。"],
-  whenOpened: ["When you started editing", "开始编辑时"],
-  rebase: ["Continue from the current release", "基于最新版本继续"],
+  grayIsOlder: [
+    (number: number) => `Release ${number} was published after this gray release.`,
+    (number) => `版本 ${number} 是在此灰度版本之后发布的。`,
+  ],
+  grayIsOlderHint: [
+    "Publishing the gray release to all clients reverts its changes. To keep them, add them to the gray release first.",
+    "将此灰度版本全量发布会撤销该版本的修改。如需保留，请先将这些修改加入灰度版本。",
+  ],
+  acceptRevert: ["Revert the later release", "确认撤销之后发布的版本"],
   draftRestored: ["Your unpublished changes were restored.", "已恢复您尚未发布的修改。"],
   discard: ["Discard changes", "放弃修改"],
 

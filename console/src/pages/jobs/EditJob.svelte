@@ -1,37 +1,39 @@
 <!-- @component Creates a job, or edits or duplicates the given one. -->
 <script lang="ts">
-  import { common, get, links, navigate, path, put, url } from "../../lib";
+  import { common, Edit, get, links, navigate, path, put, url } from "../../lib";
   import type { Job } from "../../lib/api";
-  import { Action, ErrorNotice } from "../../ui";
-  import { toCommand, toDefinition, toForm, type JobForm } from "./form";
+  import { Action } from "../../ui";
+  import { fieldLabels, toCommand, toDefinition, toForm, type JobForm } from "./form";
   import JobFields from "./JobFields.svelte";
   import { m } from "./messages";
 
   const { job, duplicate = false, small }: { job?: Job; duplicate?: boolean; small?: boolean } = $props();
   const isNew = $derived(!job || duplicate);
 
-  let form: JobForm | undefined = $state();
-  /** The definition on which the edit is based. The node rejects the edit if its version has changed since. */
-  let base: Job | undefined = $state.raw();
-  let error: unknown = $state.raw();
+  const nameOf = (form: JobForm) => (isNew ? form.name.trim() : form.name);
+  const edit = new Edit<JobForm, Job>({
+    blank: toForm(),
+    texts: ["source"],
+    labels: fieldLabels(),
+    async read(form) {
+      // A row of the list does not have the source of a script. Pausing a job is not a change of its definition.
+      const source = await get<Job>(path`/job/v1/jobs/${form.name === job?.name ? form.name : nameOf(form)}`);
+      return { form: { ...toForm(source), paused: false }, version: source.version, source };
+    },
+  });
 
-  async function onopen() {
-    form = error = undefined;
-    try {
-      // A row of the list does not have the source of a script.
-      base = job && (await get<Job>(path`/job/v1/jobs/${job.name}`));
-      form = { ...toForm(base), ...(duplicate && { name: `${base?.name}-copy`, paused: true }) };
-    } catch (thrown) {
-      error = thrown;
-    }
+  function onopen() {
+    if (!job) return edit.start();
+    if (!duplicate) return edit.load({ name: job.name });
+    return edit.load({ name: job.name }, ({ form, source }) => ({ form: { ...form, name: `${form.name}-copy`, paused: true }, version: 0, source }));
   }
 
-  async function save(values: JobForm): Promise<string> {
-    const name = isNew ? values.name.trim() : values.name;
-    const target = url(path`/job/v1/jobs/${name}`, { expected_version: isNew ? 0 : base?.version });
-    await put(target, { ...toDefinition(values), ...(isNew && { paused: values.paused, xxl_rules: base?.xxl_rules }) });
-    return name;
-  }
+  const run = () =>
+    edit.save(async (form, { version }) => {
+      const target = url(path`/job/v1/jobs/${nameOf(form)}`, { expected_version: version });
+      await put(target, { ...toDefinition(form), ...(isNew && { paused: form.paused, xxl_rules: edit.base.source?.xxl_rules }) });
+      return nameOf(form);
+    });
 </script>
 
 <Action
@@ -43,12 +45,11 @@
   wide
   {small}
   {onopen}
-  command={form && toCommand(form)}
-  invalid={!form}
-  run={async () => (form ? save(form) : "")}
+  {edit}
+  command={toCommand(edit.form)}
+  {run}
   done={m.saved}
   ondone={(name) => isNew && navigate(links.job(name))}
 >
-  <ErrorNotice {error} />
-  {#if form}<JobFields bind:form {isNew} storedSource={isNew ? undefined : base?.script?.source} />{/if}
+  <JobFields bind:form={edit.form} {isNew} storedSource={isNew ? undefined : edit.base.source?.script?.source} />
 </Action>

@@ -1,6 +1,6 @@
 <!-- @component Creates a workflow, or edits the given one, as JSON. -->
 <script lang="ts">
-  import { cli, common, links, navigate, path, put, url } from "../../lib";
+  import { cli, common, Edit, get, links, navigate, path, put, url } from "../../lib";
   import type { Job } from "../../lib/api";
   import { Action, Editor, Field } from "../../ui";
   import { m } from "./messages";
@@ -15,18 +15,26 @@
   };
   const { job, small }: { job?: Job; small?: boolean } = $props();
 
-  /** `version` is that of the edited definition. The node rejects the edit if it has changed since. */
-  let form = $state({ name: "", text: "", version: 0 });
+  const nameOf = (form: { name: string }) => job?.name ?? form.name.trim();
+  const edit = new Edit({
+    blank: { name: "", text: JSON.stringify(TEMPLATE, null, 2) },
+    texts: ["text"],
+    labels: { name: common.name },
+    async read(form) {
+      const stored = await get<Job>(path`/job/v1/jobs/${nameOf(form)}`);
+      return { form: { name: stored.name, text: JSON.stringify(editable(stored), null, 2) }, version: stored.version };
+    },
+  });
 
   function editable({ schedule, misfire, block, params, children, alarm, alarm_emails, description, author, steps }: Job) {
     return { schedule, misfire, block, params, children, alarm, alarm_emails, description, author, steps };
   }
 
-  async function save(): Promise<string> {
-    const name = job?.name ?? form.name.trim();
-    await put(url(path`/job/v1/jobs/${name}`, { expected_version: form.version }), form.text);
-    return name;
-  }
+  const run = () =>
+    edit.save(async (form, { version }) => {
+      await put(url(path`/job/v1/jobs/${nameOf(form)}`, { expected_version: version }), form.text);
+      return nameOf(form);
+    });
 </script>
 
 <Action
@@ -37,12 +45,13 @@
   primary={!job}
   wide
   {small}
-  onopen={() => (form = { name: "", text: JSON.stringify(job ? editable(job) : TEMPLATE, null, 2), version: job?.version ?? 0 })}
+  {edit}
+  onopen={() => (job ? edit.load() : edit.start())}
   command={cli("job", "put", "./workflow.json")}
-  run={save}
+  {run}
   done={m.saved}
   ondone={(name) => !job && navigate(links.job(name))}
 >
-  {#if !job}<Field label={common.name} required bind:value={form.name} />{/if}
-  <Editor label={m.definition} language="json" minHeight={240} maxHeight={420} bind:value={form.text} />
+  {#if !job}<Field label={common.name} required bind:value={edit.form.name} />{/if}
+  <Editor label={m.definition} language="json" minHeight={240} maxHeight={420} bind:value={edit.form.text} />
 </Action>

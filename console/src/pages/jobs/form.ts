@@ -1,7 +1,8 @@
 // Conversion between a job's definition and the fields of its form.
 
-import { cli, fromTimeInput, toTimeInput } from "../../lib";
+import { cli, common, fromTimeInput, toTimeInput } from "../../lib";
 import type { Block, Job, JobSchedule, Misfire, OnUnknown, Route } from "../../lib/api";
+import { m } from "./messages";
 import { browserZone } from "./schedule";
 
 export const SCRIPT_TYPES = ["GLUE_GROOVY", "GLUE_SHELL", "GLUE_PYTHON", "GLUE_PHP", "GLUE_NODEJS", "GLUE_POWERSHELL"];
@@ -33,6 +34,33 @@ export interface JobForm {
   author: string;
   paused: boolean;
 }
+
+export const fieldLabels = (): Record<keyof JobForm, string> => ({
+  name: common.name,
+  app: common.application,
+  scriptType: m.mode,
+  source: m.script,
+  handler: m.handler,
+  params: m.params,
+  kind: m.scheduleType,
+  cron: m.cron,
+  zone: m.zone,
+  intervalSeconds: m.intervalSeconds,
+  at: common.time,
+  route: m.route,
+  block: m.block,
+  misfire: m.misfire,
+  onUnknown: m.onUnknown,
+  timeoutSeconds: m.timeoutSeconds,
+  retries: m.retries,
+  retrySeconds: m.retrySeconds,
+  children: m.children,
+  alarm: m.alarm,
+  alarmEmails: m.alarmEmails,
+  description: m.description,
+  author: m.author,
+  paused: m.startPaused,
+});
 
 function kindOf({ cron, every_ms, delay_ms, at }: JobSchedule): JobForm["kind"] {
   if (cron) return "cron";

@@ -1,42 +1,38 @@
 <!-- @component Edits the topic `name`, or creates a topic. -->
 <script lang="ts">
-  import { cli, common, get, links, navigate, optionsOf, path, put } from "../../lib";
+  import { cli, common, Edit, get, links, navigate, optionsOf, path, put, url } from "../../lib";
   import type { TopicDetails } from "../../lib/api";
-  import { Action, ErrorNotice, Field } from "../../ui";
-  import { rejectExisting } from "./existing";
+  import { Action, Field } from "../../ui";
   import { NAME } from "./message";
   import { durabilities, m, messageTypes, permissions } from "./messages";
 
-  const DEFAULTS = { name: "", queues: 8, type: "MIXED", perm: "6", durability: "quorum", keepHours: null as number | null };
-
   const { name, small }: { name?: string; small?: boolean } = $props();
 
-  let form = $state({ ...DEFAULTS });
-  let isLoaded = $state(false);
-  let hadRetention = $state(false);
-  let error: unknown = $state.raw();
+  const edit = new Edit({
+    blank: { name: "", queues: 8, type: "MIXED", perm: "6", durability: "quorum", keepHours: null as number | null },
+    labels: {
+      name: common.name,
+      queues: m.queues,
+      type: [m.messageType, messageTypes],
+      perm: [m.permission, permissions],
+      durability: [m.durability, durabilities],
+      keepHours: m.keepHours,
+    },
+    async read({ name }) {
+      const { config, version } = await get<TopicDetails>(path`/mq/v1/topics/${name}`);
+      const { "message.type": type = "MIXED", durability = "quorum" } = config.attributes;
+      const form = { name, queues: config.write_queues, type, perm: String(config.perm), durability, keepHours: config.keep_hours ?? null };
+      return { form, version };
+    },
+  });
+  const form = $derived(edit.form);
   const settings = $derived({ queues: form.queues, type: form.type, perm: Number(form.perm), durability: form.durability });
   // An empty field removes the topic's own retention time.
-  const keepHours = $derived(form.keepHours ?? (hadRetention ? 0 : undefined));
+  const keepHours = $derived(form.keepHours ?? (edit.base.form.keepHours === null ? undefined : 0));
 
-  async function onopen() {
-    [form, isLoaded, error] = [{ ...DEFAULTS }, !name, undefined];
-    if (!name) return;
-    try {
-      const { write_queues: queues, perm, attributes, keep_hours } = (await get<TopicDetails>(path`/mq/v1/topics/${name}`)).config;
-      const type = attributes["message.type"] ?? "MIXED";
-      form = { name, queues, perm: String(perm), type, durability: attributes.durability ?? "quorum", keepHours: keep_hours ?? null };
-      hadRetention = keep_hours != null;
-      isLoaded = true;
-    } catch (thrown) {
-      error = thrown;
-    }
-  }
-
-  async function run() {
-    const target = path`/mq/v1/topics/${form.name}`;
-    if (!name) await rejectExisting(target, m.topicExists);
-    await put(target, { ...settings, keep_hours: keepHours });
+  function run() {
+    const body = { ...settings, keep_hours: keepHours };
+    return edit.save(({ name }, { version }) => put(url(path`/mq/v1/topics/${name}`, { expected_version: version }), body));
   }
 </script>
 
@@ -47,22 +43,19 @@
   icon={name ? undefined : "plus"}
   primary={!name}
   {small}
-  {onopen}
+  {edit}
+  onopen={() => (name ? edit.load({ name }) : edit.start())}
   command={cli("mq", "topic", "put", form.name, settings, { "keep-hours": keepHours })}
-  invalid={!isLoaded}
   {run}
   done={m.saved(form.name)}
   ondone={() => name || navigate(links.topic(form.name))}
 >
-  <ErrorNotice {error} />
-  {#if isLoaded}
-    {#if !name}<Field label={common.name} required error={!!form.name && !NAME.test(form.name) && m.invalidName} bind:value={form.name} />{/if}
-    <div class="fields">
-      <Field label={m.queues} type="number" min="1" required hint={name && m.queuesHint} bind:value={form.queues} />
-      <Field label={m.messageType} options={optionsOf(messageTypes)} bind:value={form.type} />
-    </div>
-    <Field label={m.permission} options={optionsOf(permissions).reverse()} bind:value={form.perm} />
-    <Field label={m.durability} options={optionsOf(durabilities)} bind:value={form.durability} />
-    <Field label={m.keepHours} type="number" min="1" step="1" hint={m.keepHoursHint} bind:value={form.keepHours} />
-  {/if}
+  {#if !name}<Field label={common.name} required error={!!form.name && !NAME.test(form.name) && m.invalidName} bind:value={form.name} />{/if}
+  <div class="fields">
+    <Field label={m.queues} type="number" min="1" required hint={name && m.queuesHint} bind:value={form.queues} />
+    <Field label={m.messageType} options={optionsOf(messageTypes)} bind:value={form.type} />
+  </div>
+  <Field label={m.permission} options={optionsOf(permissions).reverse()} bind:value={form.perm} />
+  <Field label={m.durability} options={optionsOf(durabilities)} bind:value={form.durability} />
+  <Field label={m.keepHours} type="number" min="1" step="1" hint={m.keepHoursHint} bind:value={form.keepHours} />
 </Action>

@@ -48,7 +48,7 @@
         done={m.deleted(name)}
         ondone={() => navigate(href("groups"))}
       />
-      <EditGroup group={{ ...group.config, name }} />
+      <EditGroup group={name} />
       <ResetOffset group={name} />
     {/if}
   {/snippet}

@@ -20,7 +20,6 @@ export const m = defineMessages({
   createTopic: ["Create topic", "创建主题"],
   editTitle: [(name: string) => `Edit ${name}`, (name) => `编辑 ${name}`],
   invalidName: ["Use at most 127 letters, digits and the characters _ - % |.", "只能包含字母、数字和 _ - % |，最多 127 个字符。"],
-  topicExists: ["A topic with this name exists.", "同名主题已存在。"],
   saved: [(name: string) => `Saved ${name}`, (name) => `已保存 ${name}`],
   deleteTopicEffect: [
     (name: string, count: number) => `This deletes the topic ${name} and its ${plural(count, "message")}. It cannot be undone.`,
@@ -99,7 +98,6 @@ export const m = defineMessages({
   retriesMax: ["Maximum retries", "最大重试次数"],
   retriesMaxHint: ["After that, a message becomes a dead letter.", "超过后消息进入死信队列。"],
   createGroup: ["Create group", "创建消费者组"],
-  groupExists: ["A consumer group with this name exists.", "同名消费者组已存在。"],
   deleteGroupEffect: [
     (name: string, lag: number) => `This deletes the consumer group ${name} and its offsets. It has ${plural(lag, "unconsumed message")}.`,
     (name, lag) => `将删除消费者组 ${name} 及其消费位点。该消费者组还有 ${formatNumber(lag)} 条消息未消费。`,

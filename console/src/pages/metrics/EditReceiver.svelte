@@ -1,29 +1,51 @@
-<!-- @component Replaces the settings of `receiver`, or adds a receiver whose name is not in `existing`. -->
+<!-- @component Edits the receiver `name`, or adds a receiver. -->
 <script lang="ts">
-  import { cli, common, HOUR_MS, optionsOf, path, put } from "../../lib";
-  import type { ReceiverStatus } from "../../lib/api";
+  import { cli, common, Edit, get, HOUR_MS, optionsOf, path, put, url } from "../../lib";
+  import type { ReceiverKind, ReceiverList } from "../../lib/api";
   import { Action, Field } from "../../ui";
   import { m, receiverKinds } from "./messages";
 
-  const { receiver, existing = [] }: { receiver?: ReceiverStatus; existing?: string[] } = $props();
+  const REPEAT_HOURS = 4;
+  /** The node never returns these settings. */
+  const CREDENTIALS = { url: "", secret: "", headers: "", clearsCredentials: false };
 
-  function initial() {
-    const known = { name: receiver?.name ?? "", kind: receiver?.kind ?? "webhook", selector: receiver?.selector ?? "" };
-    return { ...known, url: "", to: "", secret: "", headers: "", repeatHours: 4, skipResolved: false };
-  }
-  let form = $state(initial());
+  const { name }: { name?: string } = $props();
 
+  const edit = new Edit({
+    blank: { name: "", kind: "webhook" as ReceiverKind, selector: "", to: "", repeatHours: REPEAT_HOURS, skipResolved: false, ...CREDENTIALS },
+    labels: {
+      name: common.name,
+      kind: [common.type, receiverKinds],
+      selector: m.selector,
+      to: m.addresses,
+      repeatHours: m.repeatHours,
+      skipResolved: m.skipResolved,
+      clearsCredentials: m.clearCredentials,
+    },
+    async read({ name }) {
+      const stored = (await get<ReceiverList>("/metrics/v1/receivers")).receivers.find((receiver) => receiver.name === name);
+      if (!stored) return undefined;
+      const { kind, selector, to, repeat_ms, skip_resolved, version } = stored;
+      const repeatHours = repeat_ms == null ? REPEAT_HOURS : repeat_ms / HOUR_MS;
+      return { form: { name, kind, selector: selector ?? "", to: to.join(", "), repeatHours, skipResolved: skip_resolved, ...CREDENTIALS }, version };
+    },
+  });
+  const form = $derived(edit.form);
+
+  /** The stored credentials belong to the stored kind of destination. */
+  const keepsUrl = $derived(!!name && edit.base.version !== 0 && form.kind === edit.base.form.kind);
+  const omitted = $derived(keepsUrl && !form.clearsCredentials ? undefined : null);
   const isEmail = $derived(form.kind === "email");
   const addresses = $derived(isEmail ? form.to.split(/[\s,;]+/).filter(Boolean) : []);
   const isSigned = $derived(form.kind === "dingtalk" || form.kind === "feishu");
   const hasHeaders = $derived(form.kind === "webhook" || form.kind === "alertmanager");
   const settings = $derived({
     kind: form.kind,
-    url: isEmail ? "" : form.url.trim(),
+    url: isEmail ? "" : form.url.trim() || undefined,
     to: addresses,
-    secret: (isSigned && form.secret) || undefined,
-    headers: (hasHeaders && form.headers) || undefined,
-    selector: form.selector.trim() || undefined,
+    secret: (isSigned && form.secret) || omitted,
+    headers: (hasHeaders && form.headers) || omitted,
+    selector: form.selector.trim() || null,
     repeat_ms: Math.round(form.repeatHours * HOUR_MS),
     skip_resolved: form.skipResolved,
   });
@@ -32,35 +54,41 @@
     kind: form.kind,
     "url-file": !isEmail && "FILE",
     to: addresses,
-    "secret-file": settings.secret && "FILE",
-    "headers-file": settings.headers && "FILE",
-    match: settings.selector,
-    repeat: form.repeatHours !== 4 && `${Math.round(settings.repeat_ms / 1000)}s`,
+    "secret-file": !!settings.secret && "FILE",
+    "headers-file": !!settings.headers && "FILE",
+    match: form.selector.trim(),
+    repeat: form.repeatHours !== REPEAT_HOURS && `${Math.round(settings.repeat_ms / 1000)}s`,
     "skip-resolved": form.skipResolved,
   });
+
+  const run = () =>
+    edit.save(({ name }, { version }) => put(url(path`/metrics/v1/receivers/${name}`, { expected_version: version, partial: true }), settings));
 </script>
 
 <Action
-  label={receiver ? m.replace : m.addReceiver}
+  label={name ? common.edit : m.addReceiver}
+  title={name}
   submit={common.save}
-  effect={receiver && m.replaceEffect}
-  icon={receiver ? undefined : "plus"}
+  effect={keepsUrl && !isEmail ? m.keepsCredentials : undefined}
+  icon={name ? undefined : "plus"}
   role="admin"
-  primary={!receiver}
-  small={!!receiver}
-  onopen={() => (form = initial())}
+  primary={!name}
+  small={!!name}
+  {edit}
+  onopen={() => (name ? edit.load({ name }) : edit.start())}
   command={cli("metrics", "receivers", "put", form.name, flags)}
-  run={() => put(path`/metrics/v1/receivers/${form.name}`, settings)}
+  {run}
   done={m.saved(form.name)}
 >
   <div class="fields">
-    <Field label={common.name} required disabled={!!receiver} error={existing.includes(form.name) && m.receiverExists} bind:value={form.name} />
+    <Field label={common.name} required disabled={!!name} bind:value={form.name} />
     <Field label={common.type} options={optionsOf(receiverKinds)} bind:value={form.kind} />
   </div>
   {#if isEmail}<Field label={m.addresses} required mono hint={m.addressesHint} bind:value={form.to} />
-  {:else}<Field label={m.url} required mono bind:value={form.url} />{/if}
+  {:else}<Field label={m.url} required={!keepsUrl} mono bind:value={form.url} />{/if}
   {#if isSigned}<Field label={m.secret} type="password" autocomplete="new-password" bind:value={form.secret} />{/if}
   {#if hasHeaders}<Field label={m.headers} type="textarea" rows={2} mono hint={m.headersHint} bind:value={form.headers} />{/if}
+  {#if keepsUrl && (isSigned || hasHeaders)}<Field label={m.clearCredentials} type="checkbox" bind:value={form.clearsCredentials} />{/if}
   <div class="fields">
     <Field label={m.selector} mono placeholder={'{severity="critical"}'} hint={m.selectorHint} bind:value={form.selector} />
     <Field label={m.repeatHours} type="number" min="0" step="any" required hint={m.repeatHint} bind:value={form.repeatHours} />

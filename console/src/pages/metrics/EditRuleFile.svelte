@@ -1,8 +1,8 @@
-<!-- @component Edits the rule file `name`, or adds a file whose name is not in `existing`. -->
+<!-- @component Edits the rule file `name`, or adds a file. -->
 <script lang="ts">
-  import { cli, common, get, path, put } from "../../lib";
-  import type { RuleFile } from "../../lib/api";
-  import { Action, Diff, Editor, ErrorNotice, Field } from "../../ui";
+  import { cli, common, Edit, get, path, put, url } from "../../lib";
+  import type { VersionedRuleFile } from "../../lib/api";
+  import { Action, Diff, Editor, Field } from "../../ui";
   import { m } from "./messages";
 
   const TEMPLATE = `groups:
@@ -17,22 +17,20 @@
           summary: "{{ $labels.service }} has more than one error per second"
 `;
 
-  const { name, existing = [] }: { name?: string; existing?: string[] } = $props();
+  const { name }: { name?: string } = $props();
 
-  let file = $state("");
-  let text = $state("");
-  let stored: string | undefined = $state();
-  let error: unknown = $state.raw();
+  const edit = new Edit({
+    blank: { file: "", text: TEMPLATE },
+    texts: ["text"],
+    labels: { file: common.name },
+    async read({ file }) {
+      const { text, version } = await get<VersionedRuleFile>(path`/metrics/v1/rules/${file}`);
+      return { form: { file, text }, version };
+    },
+  });
+  const form = $derived(edit.form);
 
-  async function onopen() {
-    [file, text, stored, error] = [name ?? "", TEMPLATE, undefined, undefined];
-    try {
-      if (name) stored = text = (await get<RuleFile>(path`/metrics/v1/rules/${name}`)).text;
-    } catch (thrown) {
-      error = thrown;
-    }
-  }
-  const isReady = $derived(!name || stored !== undefined);
+  const run = () => edit.save(({ file, text }, { version }) => put(url(path`/metrics/v1/rules/${file}`, { expected_version: version }), { text }));
 </script>
 
 <Action
@@ -43,14 +41,15 @@
   primary={!name}
   small={!!name}
   wide
-  {onopen}
-  command={cli("metrics", "rules", "put", `${file}.yml`)}
-  invalid={!isReady}
-  run={() => put(path`/metrics/v1/rules/${file}`, { text })}
-  done={m.saved(file)}
+  {edit}
+  onopen={() => (name ? edit.load({ file: name }) : edit.start())}
+  command={cli("metrics", "rules", "put", `${form.file}.yml`)}
+  {run}
+  done={m.saved(form.file)}
 >
-  <ErrorNotice {error} />
-  {#if !name}<Field label={common.name} required error={existing.includes(file) && m.fileExists} bind:value={file} />{/if}
-  {#if isReady}<Editor label={m.fileContent} language="yaml" maxHeight={400} bind:value={text} />{/if}
-  {#if stored !== undefined && stored !== text}<Diff before={stored} after={text} beforeLabel={m.stored} afterLabel={m.edited} language="yaml" />{/if}
+  {#if !name}<Field label={common.name} required bind:value={form.file} />{/if}
+  <Editor label={m.fileContent} language="yaml" maxHeight={400} bind:value={form.text} />
+  {#if edit.base.version && edit.isChanged}
+    <Diff before={edit.base.form.text} after={form.text} beforeLabel={m.stored} afterLabel={m.edited} language="yaml" />
+  {/if}
 </Action>

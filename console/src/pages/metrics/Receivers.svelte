@@ -17,7 +17,7 @@
 
 <Warnings warnings={resource.data?.warnings} />
 <Table label={m.receivers} {resource} {rows} {columns} key={(receiver) => receiver.name} empty={m.noReceivers} emptyHint={m.noReceiversHint}>
-  {#snippet toolbar()}<span class="push"><EditReceiver existing={rows?.map(({ name }) => name)} /></span>{/snippet}
+  {#snippet toolbar()}<span class="push"><EditReceiver /></span>{/snippet}
   {#snippet row(receiver)}
     {@const { name, kind, selector, queued, delivery } = receiver}
     <td><strong>{name}</strong></td>
@@ -35,7 +35,7 @@
         run={() => test(name)}
         done={m.tested}
       />
-      <EditReceiver {receiver} />
+      <EditReceiver {name} />
       <Action
         label={common.delete}
         role="admin"

@@ -21,7 +21,7 @@
 
 <Warnings warnings={list.data?.warnings} />
 <Table label={m.rules} {list} rows={list.data?.rules} {columns} key={(row) => `${row.file}/${row.name}`} search={m.searchRules}>
-  {#snippet toolbar()}<span class="push"><EditRuleFile existing={[BUILT_IN, ...Object.keys(files)]} /></span>{/snippet}
+  {#snippet toolbar()}<span class="push"><EditRuleFile /></span>{/snippet}
   {#snippet row({ name, file, state, query, for_ms, error })}
     <td>
       <strong>{name}</strong>

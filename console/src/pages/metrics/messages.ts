@@ -59,7 +59,6 @@ export const m = defineMessages({
   holdFor: ["For", "持续时间"],
   addFile: ["Add rule file", "新增规则文件"],
   editFile: ["Edit file", "编辑文件"],
-  fileExists: ["A rule file with this name exists.", "同名规则文件已存在。"],
   fileContent: ["Rules in Prometheus' format", "Prometheus 格式的规则"],
   stored: ["Stored", "当前版本"],
   edited: ["Edited", "编辑后"],
@@ -108,12 +107,11 @@ export const m = defineMessages({
   noReceivers: ["No receivers", "没有通知渠道"],
   noReceiversHint: ["Without a receiver, alerts appear only in the console.", "没有通知渠道时，告警只显示在控制台中。"],
   addReceiver: ["Add receiver", "新增通知渠道"],
-  replace: ["Replace", "重新配置"],
-  replaceEffect: [
-    "The node never returns a receiver's URL, secret or headers. Enter all settings again.",
-    "节点不会返回通知渠道的地址、密钥和请求头，请重新填写全部配置。",
+  keepsCredentials: [
+    "The node never returns a receiver's URL, secret or headers. Leave them empty to keep them.",
+    "节点不会返回通知渠道的地址、密钥和请求头。留空则保持不变。",
   ],
-  receiverExists: ["A receiver with this name exists.", "同名通知渠道已存在。"],
+  clearCredentials: ["Remove the stored secret and headers", "清除已保存的密钥和请求头"],
   url: ["URL", "地址"],
   addresses: ["Email addresses", "收件地址"],
   addressesHint: [

@@ -1,6 +1,6 @@
 // Turns the response of `/overview` into the problem cards.
 
-import { formatAge, formatBytes, formatNumber, formatPercent, formatRelative, href, links, serviceOfAlert } from "../../lib";
+import { formatAge, formatBytes, formatNumber, formatPercent, formatRelative, href, links, namespaceLabel, serviceOfAlert } from "../../lib";
 import type { ClusterStatus, ConsumerGroup, NodeDetails, Overview } from "../../lib/api";
 import { m } from "./messages";
 
@@ -150,7 +150,7 @@ function serviceProblems({ unavailable_services, open_breakers, failing_services
   return [
     ...problem(unavailable_services, { ...unavailable, title: m.unavailable, advice: m.unavailableAdvice }, (service) => ({
       name: service.name,
-      detail: `${service.namespace} · ${m.subscribers(service.subscribers)}`,
+      detail: `${namespaceLabel(service.namespace)} · ${m.subscribers(service.subscribers)}`,
       href: links.service(service.service),
     })),
     ...problem(open_breakers, { ...breakers, title: m.openBreakers, advice: m.openBreakersAdvice }, ({ resource, app }) => ({

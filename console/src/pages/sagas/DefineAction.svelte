@@ -1,21 +1,47 @@
 <!-- @component Creates a state machine, or stores a new version of `definition`. -->
 <script lang="ts">
-  import { cli, common, isJson, links, navigate, post, url } from "../../lib";
+  import { cli, common, Edit, get, links, navigate, path, post, url } from "../../lib";
   import type { SagaDefinition } from "../../lib/api";
   import { Action, Editor, Field } from "../../ui";
+  import { indented, nameIn } from "./definition";
   import Findings from "./Findings.svelte";
   import { m } from "./messages";
 
   const TEMPLATE = JSON.stringify({ Name: "example", Version: "1", StartState: "Done", States: { Done: { Type: "Succeed" } } }, null, 2);
   const { definition }: { definition?: SagaDefinition } = $props();
 
-  let form = $state({ text: "", tenant: "" });
+  const edit = new Edit({
+    blank: { text: TEMPLATE, tenant: "" },
+    texts: ["text"],
+    labels: { tenant: m.tenant },
+    async read({ text, tenant }) {
+      const name = nameIn(text);
+      if (!name) return undefined;
+      const latest = await get<SagaDefinition>(url(path`/saga/v1/machines/${name}`, { tenant }));
+      return { form: { text: indented(latest.text), tenant }, version: latest.latest_version };
+    },
+  });
+  const form = $derived(edit.form);
+
+  /** The text of an earlier version is input like any other, which replaces the latest version. */
+  async function onopen() {
+    if (!definition) return edit.start();
+    const { text, tenant, number, versions } = definition;
+    await edit.load({ text, tenant });
+    if (number < versions.length) edit.form.text = text;
+  }
 
   async function run() {
-    await post(url("/saga/v1/machines", { tenant: form.tenant }), form.text);
-    // A definition in the format of Seata's designer has no top-level name.
-    const name: unknown = isJson(form.text, "{") && JSON.parse(form.text).Name;
-    return typeof name === "string" ? links.machine(name, form.tenant) : undefined;
+    const { text, tenant } = form;
+    const name = nameIn(text);
+    const store = (version?: number) => post(url("/saga/v1/machines", { tenant, expected_version: version }), text);
+    // The node explains why a text without a name is invalid.
+    if (!name) return void (await store(0));
+
+    // Another name makes this a new definition.
+    if (edit.base.version && name !== nameIn(edit.base.form.text)) edit.base = { ...edit.base, version: 0 };
+    await edit.save((_, { version }) => store(version));
+    return links.machine(name, tenant);
   }
 </script>
 
@@ -28,7 +54,8 @@
   submit={common.save}
   effect={definition && m.definitionHint}
   command={cli("saga", "definition", "put", "./definition.json", { tenant: form.tenant })}
-  onopen={() => (form = { text: definition?.text ?? TEMPLATE, tenant: definition?.tenant ?? "" })}
+  {edit}
+  {onopen}
   {run}
   done={m.savedMachine}
   ondone={(link) => link && navigate(link)}

@@ -1,8 +1,9 @@
 <script lang="ts">
-  import { common, fetched, href, isJson, param, path, route, session, url } from "../../lib";
+  import { common, fetched, href, param, path, route, session, url } from "../../lib";
   import type { SagaDefinition } from "../../lib/api";
   import { Card, Editor, Load, Page, Select } from "../../ui";
   import DefineAction from "./DefineAction.svelte";
+  import { indented } from "./definition";
   import Diagram from "../../ui/diagram/Diagram.svelte";
   import Findings from "./Findings.svelte";
   import { m } from "./messages";
@@ -29,11 +30,6 @@
     { label: m.title, href: href("sagas") },
     { label: m.machines, href: href("sagas", { tab: "machines" }) },
   ];
-
-  /** Indents a minified definition. Any other text is kept, because parsing it could round numbers or reorder keys. */
-  function indented(json: string): string {
-    return isJson(json, "{") && JSON.stringify(JSON.parse(json)) === json ? JSON.stringify(JSON.parse(json), null, 2) : json;
-  }
 </script>
 
 <Page title={name} {crumbs}>

@@ -1,15 +1,25 @@
 <!-- @component Edits the weight and the metadata of an instance. -->
 <script lang="ts">
-  import { common } from "../../lib";
-  import type { Endpoint } from "../../lib/api";
+  import { common, Edit, get, url } from "../../lib";
+  import type { Endpoint, EndpointList } from "../../lib/api";
   import { Action, Field, Labels } from "../../ui";
-  import { addressOf, editCommand, editInstance, type Edit } from "./instance";
+  import { addressOf, editCommand, editInstance, type InstanceChange } from "./instance";
   import { m } from "./messages";
 
   const { service, instance }: { service: string; instance: Endpoint } = $props();
 
-  let original = $state.raw({ weight: 1, metadata: "", reset: false });
-  let form = $state({ weight: 1, metadata: "", reset: false });
+  const edit = new Edit({
+    blank: { weight: 1, enabled: true, metadata: "", reset: false },
+    texts: ["metadata"],
+    labels: { weight: m.weight, enabled: m.online, reset: m.reset },
+    async read() {
+      const { endpoints } = await get<EndpointList>(url("/registry/v1/endpoints", { service, contains: `${instance.ip}:${instance.port}` }));
+      const current = endpoints.find((other) => addressOf(other) === addressOf(instance) && other.cluster === instance.cluster);
+      return current && toStored(current);
+    },
+  });
+  const form = $derived(edit.form);
+  const original = $derived(edit.base.form);
 
   const registered = $derived(Object.entries(instance.metadata).filter(([key]) => !Object.hasOwn(instance.edited_metadata, key)));
   const lines = $derived(form.metadata.split("\n").map((line) => line.trim()));
@@ -18,7 +28,7 @@
     lines.filter(Boolean).map((line) => [line.slice(0, line.indexOf("=")).trim(), line.slice(line.indexOf("=") + 1).trim()]),
   );
   // Unchanged fields are omitted, so that the instance keeps control over them.
-  const edit: Edit = $derived(
+  const change: InstanceChange = $derived(
     form.reset
       ? { reset: true }
       : {
@@ -27,10 +37,9 @@
         },
   );
 
-  function onopen() {
-    const metadata = Object.entries(instance.edited_metadata).map(([key, value]) => `${key}=${value}`);
-    original = { weight: instance.weight, metadata: metadata.join("\n"), reset: false };
-    form = { ...original };
+  function toStored({ weight, enabled, edited_metadata, version }: Endpoint) {
+    const metadata = Object.entries(edited_metadata).map(([key, value]) => `${key}=${value}`);
+    return { form: { weight, enabled, metadata: metadata.join("\n"), reset: false }, version };
   }
 </script>
 
@@ -39,10 +48,11 @@
   label={common.edit}
   title={m.editInstance(addressOf(instance))}
   submit={common.save}
-  command={editCommand(service, instance, edit)}
-  invalid={Object.values(edit).every((value) => value === undefined)}
-  {onopen}
-  run={() => editInstance(service, instance, edit)}
+  command={editCommand(service, instance, change)}
+  invalid={Object.values(change).every((value) => value === undefined)}
+  {edit}
+  onopen={() => edit.load()}
+  run={() => edit.save((_, { version }) => editInstance(service, instance, change, version))}
   done={m.saved(addressOf(instance))}
 >
   <Field

@@ -26,7 +26,7 @@
   }
 </script>
 
-<!-- If another user changes the instance, an open dialog closes instead of turning into the opposite action. -->
+<!-- A dialog never turns into the opposite action. -->
 {#key enabled}
   <Action
     {small}

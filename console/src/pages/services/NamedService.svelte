@@ -1,6 +1,6 @@
 <!-- @component Opens the timeline of the registered service that an alert names. Without one, it shows the application's timeline. -->
 <script lang="ts">
-  import { fetched, href, links, navigate, PUBLIC_NAMESPACE, route, selector, session, url } from "../../lib";
+  import { fetched, href, links, namespaceLabel, navigate, PUBLIC_NAMESPACE, route, selector, session, url } from "../../lib";
   import type { Catalog, QueryResult } from "../../lib/api";
   import { ErrorNotice, NamespaceBadge, Notice, Page } from "../../ui";
   import Skeleton from "../../ui/Skeleton.svelte";
@@ -60,7 +60,7 @@
     <Notice>
       {matches.length ? m.severalServices : m.notRegistered}
       {#each matches as { namespace, group }, index (index)}
-        <div><a href={links.timeline(name, { namespace, group })}>{namespace} / {group}</a></div>
+        <div><a href={links.timeline(name, { namespace, group })}>{namespaceLabel(namespace)} / {group}</a></div>
       {/each}
     </Notice>
     <Timeline subject={{ application: name, namespace: route.namespace || PUBLIC_NAMESPACE }} />

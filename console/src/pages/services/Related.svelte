@@ -1,10 +1,11 @@
 <!-- @component The configurations, traffic, rules, traces and consumer groups of a service's application. -->
 <script lang="ts">
   import { formatDuration, formatNumber, href, links, poll, selector, session, stripBidi, url } from "../../lib";
-  import type { ConfigItemList, ConsumerGroupList, NamespaceRules, TraceSummary } from "../../lib/api";
+  import type { ConfigItemList, ConsumerGroupList, TraceSummary } from "../../lib/api";
   import { Badge, COLORS, MetricChart, Time } from "../../ui";
   import { kindNames } from "../traffic/messages";
-  import { entriesOf, nameOf, rulesPath, toBook } from "../traffic/rule-book";
+  import { entriesOf, nameOf } from "../traffic/rule-book";
+  import { followRules } from "../traffic/rule-sources";
   import { m } from "./messages";
   import RelatedCard from "./RelatedCard.svelte";
 
@@ -16,13 +17,13 @@
   const named = $derived({ contains: application, ignore_case: true, limit: ITEMS_MAX });
   const configs = poll<ConfigItemList>(() => session.shows("config") && url("/config/v1/items", { namespace, ...named }), REFRESH_MS);
   const groups = poll<ConsumerGroupList>(() => session.shows("mq") && url("/mq/v1/groups", named), REFRESH_MS);
-  const rules = poll<NamespaceRules>(() => session.shows("quota") && rulesPath(application), REFRESH_MS);
+  const rules = followRules(() => session.shows("quota") && application, REFRESH_MS);
   const traces = poll<TraceSummary[]>(
     () => session.shows("observe") && url("/observe/v1/traces", { service: application, limit: ITEMS_MAX }),
     REFRESH_MS,
   );
 
-  const ruleList = $derived(entriesOf(toBook(rules.data?.rules)).slice(0, ITEMS_MAX));
+  const ruleList = $derived(rules.data && entriesOf(rules.data.book).slice(0, ITEMS_MAX));
   const rate = (metric: string) => `sum(rate(${selector(metric, { app: application })}[15s]))`;
   const queries = $derived([
     { query: rate("sentinel_passed_total"), label: m.passed, color: COLORS.green },

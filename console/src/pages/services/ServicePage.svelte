@@ -3,9 +3,11 @@
   import type { EndpointList } from "../../lib/api";
   import { Badge, History, Load, NamespaceBadge, Page, Tabs } from "../../ui";
   import CallForm from "./CallForm.svelte";
+  import HealthCheckAction from "./HealthCheckAction.svelte";
   import HostOfflineAction from "./HostOfflineAction.svelte";
   import Instances from "./Instances.svelte";
   import { m } from "./messages";
+  import ProtectionAction from "./ProtectionAction.svelte";
   import Related from "./Related.svelte";
   import Subscribers from "./Subscribers.svelte";
   import Timeline from "./Timeline.svelte";
@@ -32,7 +34,13 @@
   {#snippet badges()}
     {#if resource.data}<NamespaceBadge namespace={resource.data.namespace} /><Badge title={common.group}>{resource.data.group}</Badge>{/if}
   {/snippet}
-  {#snippet actions()}<HostOfflineAction suggestions={[...new Set(endpoints.map(({ ip }) => ip))]} />{/snippet}
+  {#snippet actions()}
+    {#if resource.data}
+      <ProtectionAction service={resource.data.service} />
+      <HealthCheckAction service={resource.data.service} clusters={[...new Set(endpoints.map(({ cluster }) => cluster))]} />
+    {/if}
+    <HostOfflineAction suggestions={[...new Set(endpoints.map(({ ip }) => ip))]} />
+  {/snippet}
   <Load {resource}>
     {#snippet children(list)}
       <Tabs {tabs}>

@@ -1,6 +1,6 @@
 <!-- @component The releases, rule changes, instance changes and alerts of a service, as a list and on its charts. -->
 <script lang="ts">
-  import { common, formatDuration, HOUR_MS, links, Period, repeat, session } from "../../lib";
+  import { common, formatSeconds, HOUR_MS, links, Period, repeat, session } from "../../lib";
   import { COLORS, MetricChart, PeriodSelect, Table, Time, Warnings } from "../../ui";
   import { callQueries } from "./call-queries";
   import { eventKinds, m } from "./messages";
@@ -53,7 +53,7 @@
         { query: queries.mean, label: m.mean, color: COLORS.green },
       ]}
       exemplarQuery={queries.p99}
-      format={(seconds) => formatDuration(seconds * 1000)}
+      format={formatSeconds}
       {...chart}
     />
   </div>

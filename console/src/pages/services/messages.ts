@@ -29,6 +29,23 @@ export const m = defineMessages({
   registeredMetadata: ["Registered metadata", "实例注册的元数据"],
   invalidMetadata: [(line: number) => `Line ${line} is not of the form key=value.`, (line) => `第 ${line} 行不是 key=value 格式。`],
   reset: ["Discard all edits and use the registered values", "放弃所有修改，恢复为注册时的值"],
+  online: ["Online", "在线"],
+  protectThreshold: ["Protection threshold", "保护阈值"],
+  threshold: ["Threshold (0 to 1)", "阈值（0 到 1）"],
+  thresholdHint: [
+    "If at most this fraction of the instances is healthy, Nacos clients receive all instances.",
+    "健康实例的比例不高于该值时，Nacos 客户端将收到全部实例。",
+  ],
+  healthCheck: ["Health check", "健康检查"],
+  healthCheckEffect: [
+    "The node checks the persistent instances of this cluster. Ephemeral instances are healthy while they send heartbeats.",
+    "节点会检查该集群的持久化实例。临时实例的健康状态取决于心跳。",
+  ],
+  checkPort: ["Check port", "检查端口"],
+  checkPortHint: ["Leave it empty to use each instance's own port.", "留空则使用各实例自身的端口。"],
+  checkPath: ["Check path", "检查路径"],
+  checkHeaders: ["Request headers", "检查头"],
+  expectedStatus: ["Expected status", "期望的状态码"],
   searchInstances: ["Search address or cluster", "搜索地址或集群"],
   editInstance: [(address: string) => `Edit instance ${address}`, (address) => `编辑实例 ${address}`],
   saved: [(address: string) => `Saved ${address}`, (address) => `已保存 ${address}`],
@@ -144,4 +161,10 @@ export const eventKinds = defineMessages({
   rules: ["Rules", "规则变更"],
   instances: ["Instances", "实例变更"],
   alert: ["Alert", "告警"],
+});
+
+export const checkTypes = defineMessages({
+  TCP: ["TCP", "TCP"],
+  HTTP: ["HTTP", "HTTP"],
+  NONE: ["None", "不检查"],
 });

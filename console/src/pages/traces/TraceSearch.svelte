@@ -73,7 +73,7 @@
       <Field label={m.operation} suggestions={operations} placeholder={common.all} bind:value={form.operation} />
       <Field label={m.minDuration} placeholder="200ms" error={!DURATION.test(form.min) && m.invalidDuration} bind:value={form.min} />
       <Field label={m.maxDuration} placeholder="1.5s" error={!DURATION.test(form.max) && m.invalidDuration} bind:value={form.max} />
-      <div class="double"><Field label={m.tags} mono placeholder="http.status_code = 500, amount > 1000" bind:value={form.where} /></div>
+      <div class="double"><Field label={m.tags} mono placeholder="error = true, amount > 1000" bind:value={form.where} /></div>
       <div class="double"><Field label={m.traceId} mono error={!!id.trim() && !TRACE_ID.test(id.trim()) && m.invalidId} bind:value={id} /></div>
     </div>
     <div class="row">
@@ -103,7 +103,8 @@
         </span>
       </td>
       <td><Time ms={Number(trace.start_ns) / 1e6} /></td>
-      <td class="mono muted" title={trace.trace}>{trace.trace.replace(/^0+/, "").slice(0, 7)}</td>
+      <!-- No part of an ID identifies it: SOFATracer's IDs start with the host and the time, and end with the process. -->
+      <td class="mono muted small nowrap">{trace.trace}</td>
     {/snippet}
     {#snippet bulk(traces)}
       {#if traces.length === 2}<a class="button" href={href(["traces", ...traces.map(({ trace }) => trace)])}>{m.compare}</a>

@@ -1,19 +1,21 @@
 <script lang="ts">
-  import { cli, common, href, links, live, post } from "../../lib";
-  import type { NamespaceRules } from "../../lib/api";
-  import { Action, Badge, Diff, ErrorNotice, History, Page, Table, Tabs, Time } from "../../ui";
+  import { common, href, links } from "../../lib";
+  import { Badge, History, Page, Table, Tabs, Time } from "../../ui";
+  import AddRule from "./AddRule.svelte";
   import EditJson from "./EditJson.svelte";
-  import EditRule from "./EditRule.svelte";
+  import InstanceWarnings from "./InstanceWarnings.svelte";
   import { m } from "./messages";
-  import { entriesOf, rulesPath, toBook, toText } from "./rule-book";
+  import RollBackRules from "./RollBackRules.svelte";
+  import { entriesOf, rulesPath, toBook } from "./rule-book";
+  import { followRules } from "./rule-sources";
   import RuleTable from "./RuleTable.svelte";
 
   const { app }: { app: string } = $props();
 
-  const resource = live<NamespaceRules>(() => rulesPath(app));
-  const book = $derived(toBook(resource.data?.rules, resource.data?.revision));
+  const rules = followRules(() => app);
+  const book = $derived(rules.data?.book ?? toBook());
   const entries = $derived(entriesOf(book));
-  const earlier = $derived(resource.data?.earlier.map(([revision, rules]) => toBook(rules, revision)) ?? []);
+  const earlier = $derived(rules.data?.history?.earlier.map(([revision, lists]) => toBook(lists, revision)) ?? []);
   const tabs = $derived([
     { id: "rules", label: m.ruleList, count: entries.length },
     { id: "revisions", label: m.revisions, count: earlier.length },
@@ -26,13 +28,13 @@
   {#snippet badges()}{#if book.revision}<Badge>{m.revisionNumber(book.revision)}</Badge>{/if}{/snippet}
   {#snippet actions()}
     <a class="button" href={links.application(app)}>{m.traffic}</a>
-    <EditJson {app} {book} />
-    <EditRule {app} />
+    <EditJson {app} />
+    <AddRule {app} known={rules.data} />
   {/snippet}
-  {#if resource.error?.status !== 404}<ErrorNotice error={resource.error} />{/if}
+  {#if rules.data}<InstanceWarnings rules={rules.data} />{/if}
   <Tabs {tabs}>
     {#snippet children(tab)}
-      {#if tab === "rules"}<RuleTable {app} {book} entries={resource.loading ? undefined : entries} />
+      {#if tab === "rules"}<RuleTable {app} {rules} />
       {:else if tab === "revisions"}{@render revisions()}
       {:else}<History object={rulesPath(app)} />{/if}
     {/snippet}
@@ -40,24 +42,12 @@
 </Page>
 
 {#snippet revisions()}
-  <Table label={m.revisions} rows={earlier} {columns} key={(old) => old.revision} empty={m.noRevisions}>
+  <Table label={m.revisions} resource={rules} rows={rules.data && earlier} {columns} key={(old) => old.revision} empty={m.noRevisions}>
     {#snippet row(old)}
       <td>{m.revisionNumber(old.revision)}</td>
-      <td><Time ms={resource.data?.earlier_ms[old.revision]} /></td>
+      <td><Time ms={rules.data?.history?.earlier_ms[old.revision]} /></td>
       <td class="num">{entriesOf(old).length}</td>
-      <td class="actions">
-        <Action
-          label={m.rollBack}
-          small
-          wide
-          effect={m.rollBackEffect(app, old.revision)}
-          command={cli("guard", "rules", "rollback", app, { to: old.revision })}
-          run={() => post(`${rulesPath(app)}/rollback`, { revision: old.revision })}
-          done={m.rolledBack(old.revision)}
-        >
-          <Diff before={toText(book)} after={toText(old)} beforeLabel={m.current} afterLabel={m.revisionNumber(old.revision)} language="json" />
-        </Action>
-      </td>
+      <td class="actions">{#if rules.data}<RollBackRules rules={rules.data} {old} />{/if}</td>
     {/snippet}
   </Table>
 {/snippet}

@@ -1,26 +1,37 @@
 <!-- @component Edits all rules that the instances of an application enforce, in Sentinel's JSON format. -->
 <script lang="ts">
-  import { parseJson } from "../../lib";
+  import { Edit, parseJson } from "../../lib";
   import { Action, Diff, Editor } from "../../ui";
   import { isObject } from "./fields";
   import { m } from "./messages";
-  import { commandOf, publish, toBook, toText, withLocal, type RuleBook } from "./rule-book";
+  import { toText, withLocal } from "./rule-book";
+  import { changedKinds, commandsOf, loadRules, publishRules, type EnforcedRules } from "./rule-sources";
+  import SourceNotice from "./SourceNotice.svelte";
 
-  const { app, book }: { app: string; book: RuleBook } = $props();
+  const { app }: { app: string } = $props();
 
-  let base = $state.raw(toBook());
-  let text = $state("");
+  const edit = new Edit<{ text: string }, EnforcedRules>({
+    blank: { text: "" },
+    texts: ["text"],
+    async read() {
+      const source = await loadRules(app);
+      // The rules always exist, if only as an empty object, so the version is never 0.
+      return { form: { text: JSON.stringify(source.book.local, null, 2) }, version: source.book.revision + 1, source };
+    },
+  });
+  const rules = $derived(edit.base.source);
 
   const parsed = $derived.by(() => {
     try {
-      return parseJson(text);
+      return parseJson(edit.form.text);
     } catch {
       // The editor shows the syntax error.
       return undefined;
     }
   });
-  const changed = $derived(isObject(parsed) && Object.values(parsed).every(Array.isArray) ? withLocal(base, parsed) : undefined);
-  const problem = $derived(parsed !== undefined && !changed ? { line: 1, message: m.notAnObject } : undefined);
+  const lists = $derived(isObject(parsed) && Object.values(parsed).every(Array.isArray) ? parsed : undefined);
+  const changed = $derived(rules && lists && withLocal(rules.book, lists));
+  const problem = $derived(parsed !== undefined && !lists ? { line: 1, message: m.notAnObject } : undefined);
 </script>
 
 <Action
@@ -28,12 +39,16 @@
   title={m.rulesOf(app)}
   submit={m.publish}
   wide
-  onopen={() => ([base, text] = [book, JSON.stringify(book.local, null, 2)])}
-  command={changed && commandOf(app, base, changed)}
+  {edit}
+  onopen={() => edit.load()}
+  command={rules && changed && commandsOf(rules, changed)}
   invalid={!changed}
-  run={async () => changed && publish(app, base, changed)}
+  run={() => edit.save(async (_, { source }) => source && changed && publishRules(source, changed))}
   done={m.published(app)}
 >
-  <Editor label={m.ruleList} language="json" {problem} maxHeight={360} bind:value={text} />
-  {#if changed}<Diff before={toText(base)} after={toText(changed)} beforeLabel={m.current} afterLabel={m.edited} language="json" />{/if}
+  <Editor label={m.ruleList} language="json" {problem} maxHeight={360} bind:value={edit.form.text} />
+  {#if rules && changed}
+    <SourceNotice {rules} kinds={changedKinds(rules, changed)} />
+    <Diff before={toText(rules.book)} after={toText(changed)} beforeLabel={m.current} afterLabel={m.edited} language="json" />
+  {/if}
 </Action>

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { clock, common, DASH, links, pagedList, type Rows } from "../../lib";
+  import { clock, common, links, pagedList, type Rows } from "../../lib";
   import type { SentinelApplication } from "../../lib/api";
   import { Badge, Table, Time, type Column } from "../../ui";
   import { m } from "./messages";
@@ -23,7 +23,7 @@
     <td>
       {#if machine.rules_error}<Badge tone="bad">{m.pushFailed}</Badge> <span class="muted small">{machine.rules_error}</span>
       {:else if machine.rules_revision}<a href={links.rules(machine.app)}>{m.revisionNumber(machine.rules_revision)}</a>
-      {:else}{DASH}{/if}
+      {:else}<a href={links.rules(machine.app)}>{m.showEnforced}</a>{/if}
     </td>
   {/snippet}
 </Table>

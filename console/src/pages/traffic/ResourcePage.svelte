@@ -1,12 +1,13 @@
 <script lang="ts">
-  import { DASH, formatDuration, formatNumber, href, links, live, param, poll, setQuery, url } from "../../lib";
-  import type { GuardedResource, NamespaceRules } from "../../lib/api";
+  import { DASH, formatDuration, formatNumber, href, links, param, poll, setQuery, url } from "../../lib";
+  import type { GuardedResource } from "../../lib/api";
   import { Notice, Page, Select, Table } from "../../ui";
+  import AddRule from "./AddRule.svelte";
   import Breakers from "./Breakers.svelte";
-  import EditRule from "./EditRule.svelte";
   import { m } from "./messages";
   import { responseMs } from "./resources";
-  import { entriesOf, limitOf, rulesPath, toBook } from "./rule-book";
+  import { entriesOf, limitOf } from "./rule-book";
+  import { followRules } from "./rule-sources";
   import RuleTable from "./RuleTable.svelte";
   import TrafficCharts from "./TrafficCharts.svelte";
 
@@ -17,9 +18,8 @@
   setQuery({ add: "" });
 
   const reports = poll<GuardedResource[]>(() => url("/quota/v1/guarded", { app, resource }), 2000);
-  const rules = live<NamespaceRules>(() => rulesPath(app));
-  const book = $derived(toBook(rules.data?.rules, rules.data?.revision));
-  const entries = $derived(entriesOf(book).filter(({ rule }) => rule.resource === resource));
+  const rules = followRules(() => app);
+  const entries = $derived(rules.data ? entriesOf(rules.data.book) : []);
   const programs = $derived(reports.data?.map((report) => report.program) ?? []);
   const machines = $derived([...new Set(["", machine.value, ...programs])].map((value) => ({ value, label: value || m.allMachines })));
   const limit = $derived(limitOf(entries, resource, machine.value ? 1 : Math.max(1, programs.length), !machine.value));
@@ -32,10 +32,10 @@
   {#snippet actions()}
     <Select label={m.machine} options={machines} bind:value={machine.value} />
     <a class="button" href={links.rules(app)}>{m.rulesOf(app)}</a>
-    <EditRule {app} {resource} {startsOpen} />
+    <AddRule {app} {resource} known={rules.data} {startsOpen} />
   {/snippet}
   <TrafficCharts labels={{ app, resource, instance: machine.value }} {limit} />
-  <RuleTable {app} {book} {entries} heading />
+  <RuleTable {app} {rules} {resource} />
   <Table label={m.machines} heading resource={reports} rows={reports.data} {columns} key={(report) => report.program} empty={m.idle}>
     {#snippet row(report)}
       <td class="mono nowrap">{report.program}</td>

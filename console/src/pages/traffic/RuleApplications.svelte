@@ -1,12 +1,15 @@
 <script lang="ts">
-  import { common, links, pagedList, type Rows } from "../../lib";
-  import type { ApplicationRules } from "../../lib/api";
-  import { Page, Table, Time, type Column } from "../../ui";
-  import EditRule from "./EditRule.svelte";
+  import { common, links, pagedList, poll, type Rows } from "../../lib";
+  import type { ApplicationRules, SentinelApplication } from "../../lib/api";
+  import { Card, Page, Table, Time, type Column } from "../../ui";
+  import AddRule from "./AddRule.svelte";
   import { m } from "./messages";
   import { entriesOf, toBook } from "./rule-book";
 
   const list = pagedList<Rows<ApplicationRules>>("/quota/v1/rule-sets", undefined, { intervalMs: 5000 });
+  const machines = poll<Rows<SentinelApplication>>("/quota/v1/machines?limit=1000", 10_000);
+  const running = $derived([...new Set(machines.data?.rows.map(({ app }) => app))].sort());
+  const applications = $derived([...new Set([...running, ...(list.data?.rows.map(({ app }) => app) ?? [])])]);
   const columns: Column<ApplicationRules>[] = [
     { title: common.application, sort: "app" },
     { title: m.ruleCount, numeric: true },
@@ -17,7 +20,13 @@
 </script>
 
 <Page title={m.rules}>
-  {#snippet actions()}<EditRule />{/snippet}
+  {#snippet actions()}<AddRule {applications} />{/snippet}
+  {#if running.length}
+    <Card title={m.runningApplications}>
+      <p class="muted">{m.runningHint}</p>
+      <div class="row">{#each running as app (app)}<a class="button small" href={links.rules(app)}>{app}</a>{/each}</div>
+    </Card>
+  {/if}
   <Table label={m.rules} {list} rows={list.data?.rows} {columns} search={m.searchApplications} empty={m.noApplications}>
     {#snippet row({ app, rules, revision, changed_ms })}
       <td><a class="truncate" href={links.rules(app)}>{app}</a></td>

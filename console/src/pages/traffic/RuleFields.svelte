@@ -6,7 +6,7 @@
   import { f } from "./messages";
   import RuleFields from "./RuleFields.svelte";
 
-  let { fields, rule = $bindable() }: { fields: RuleField[]; rule: Rule } = $props();
+  let { fields, resources, rule = $bindable() }: { fields: RuleField[]; resources?: string[]; rule: Rule } = $props();
 
   /** The fields whose text the user has deleted. They stay empty instead of showing their fallback. */
   const cleared: Record<string, boolean> = $state({});
@@ -52,7 +52,7 @@
           {required}
           {min}
           {max}
-          {suggestions}
+          suggestions={name === "resource" || name === "refResource" ? resources : suggestions}
           bind:value={() => (cleared[name] ? "" : (read(fields, rule, name) ?? "")), (value) => set(name, value)}
         />
       </div>

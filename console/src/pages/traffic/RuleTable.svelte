@@ -1,28 +1,30 @@
 <script lang="ts">
-  import { common, href } from "../../lib";
-  import { Action, Badge, Table, type Column } from "../../ui";
-  import EditRule from "./EditRule.svelte";
+  import { common, href, type Resource } from "../../lib";
+  import { Badge, Table, type Column } from "../../ui";
   import { kindNames, m } from "./messages";
-  import { commandOf, flowIdOf, isShadow, nameOf, publish, replaced, summaryOf, type Entry, type RuleBook } from "./rule-book";
+  import { entriesOf, flowIdOf, isShadow, nameOf, summaryOf, type Entry } from "./rule-book";
+  import type { EnforcedRules } from "./rule-sources";
+  import RuleActions from "./RuleActions.svelte";
+  import SourceBadge from "./SourceBadge.svelte";
 
-  const { app, book, entries, heading }: { app: string; book: RuleBook; entries?: Entry[]; heading?: boolean } = $props();
+  /** With `resource`, the table has only the rules of that resource. */
+  const { app, rules, resource }: { app: string; rules: Resource<EnforcedRules>; resource?: string } = $props();
 
+  const heading = $derived(resource !== undefined);
+  const entries = $derived(rules.data && entriesOf(rules.data.book).filter(({ rule }) => !heading || rule.resource === resource));
   const columns: Column<Entry>[] = [
     { title: m.resource, sort: "resource", value: nameOf },
     { title: m.kind, sort: "kind", value: (entry) => kindNames[entry.kind] },
     { title: m.settings },
+    { title: m.source },
     { title: common.actions, hideTitle: true },
   ];
 </script>
 
-{#snippet change(label: string, effect: string, before: Entry, after?: Entry)}
-  {@const changed = replaced(book, before, after)}
-  <Action {label} small danger={!after} {effect} command={commandOf(app, book, changed)} run={() => publish(app, book, changed)} done={m.published(app)} />
-{/snippet}
-
 <Table
   label={m.ruleList}
   {heading}
+  resource={rules}
   rows={entries}
   {columns}
   key={(entry) => JSON.stringify([entry.kind, entry.rule])}
@@ -40,13 +42,11 @@
       {#if isShadow(entry)}<Badge tone="warn">{m.shadowBadge}</Badge>{/if}
     </td>
     <td class="settings">{summaryOf(entry).join(" · ")}</td>
-    <td class="actions">
-      {#if isShadow(entry)}
-        {@render change(m.enforce, m.enforceEffect(nameOf(entry), app), entry, { ...entry, rule: { ...entry.rule, shadow: undefined } })}
-      {/if}
-      <EditRule {app} editing={{ book, entry }} />
-      {@render change(common.delete, m.deleteEffect(kindNames[entry.kind], nameOf(entry), app), entry)}
-    </td>
+    {#if rules.data}
+      {@const isOnNode = isShadow(entry) || entry.index === undefined}
+      <td><SourceBadge source={isOnNode ? { type: "node" } : rules.data.sources[entry.kind]} /></td>
+      <td class="actions"><RuleActions rules={rules.data} {entry} /></td>
+    {/if}
   {/snippet}
 </Table>
 

@@ -39,7 +39,50 @@ export const m = defineMessages({
   rules: ["Rules", "规则管理"],
   rulesOf: [(app: string) => `Rules of ${app}`, (app) => `${app} 的规则`],
   searchApplications: ["Search applications", "搜索应用"],
-  noApplications: ["No application has rules", "还没有应用配置规则"],
+  noApplications: ["The node stores no rules", "节点上还没有保存规则"],
+  runningApplications: ["Running Java applications", "运行中的 Java 应用"],
+  runningHint: [
+    "Open an application to see the rules that it enforces, including those from Nacos. The table counts only the node's rules.",
+    "打开应用可查看其实际生效的规则，包括来自 Nacos 的规则。下表只统计节点上保存的规则。",
+  ],
+  storeIn: ["Store in", "保存位置"],
+  storeInHint: [
+    "The application watches an empty list. Select it if it is the data source for this kind.",
+    "该应用监听了一个空列表。如果它是此类规则的数据源，请选择它。",
+  ],
+  storedInConfig: ["This change is published to the application's data source:", "此变更将发布到应用的数据源："],
+  takesOver: [
+    (kind: string) =>
+      `${kind}: the application has these rules from its own source, which is not a configuration that you can read here. ` +
+      "This change copies them to the node, which overrides that source from now on.",
+    (kind) => `${kind}：这些规则来自应用自身的数据源，而不是您在此处可读取的配置。此变更会将它们复制到节点，此后以节点为准。`,
+  ],
+  noInstance: [
+    "No Java instance is running. If one starts with its own rules of this kind, the node's rules replace them.",
+    "当前没有运行中的 Java 实例。如果实例启动时自带此类规则，它们将被节点上的规则替换。",
+  ],
+  unreachable: [
+    (kind: string) => `${kind}: an instance does not respond, so a change could remove its rules. Try again later.`,
+    (kind) => `${kind}：有实例未响应，变更可能会移除其规则。请稍后重试。`,
+  ],
+  disagreement: [
+    (kind: string) => `${kind}: the instances have different rules. First choose one with "diwan guard rules import --from".`,
+    (kind) => `${kind}：各实例的规则不一致。请先用“diwan guard rules import --from”选定一个实例。`,
+  ],
+  ambiguous: [
+    (kind: string) => `${kind}: several configurations have these rules. Edit the application's own on the page Configurations.`,
+    (kind) => `${kind}：多个配置包含这些规则。请在配置管理页面中编辑属于该应用的配置。`,
+  ],
+  editInConfig: [
+    (name: string) => `${name} has comments or a gray release. Edit it as a configuration:`,
+    (name) => `${name} 含有注释或正在灰度发布，请以配置的方式编辑：`,
+  ],
+  cannotRead: [(address: string) => `The rules of ${address} cannot be read.`, (address) => `无法读取 ${address} 的规则。`],
+  differs: [
+    (address: string, kinds: string) => `${address} enforces other rules than those listed: ${kinds}.`,
+    (address, kinds) => `${address} 实际生效的规则与列表不同：${kinds}。`,
+  ],
+  showEnforced: ["Show its rules", "查看其规则"],
   noRules: ["No rules", "没有规则"],
   ruleList: ["Rules", "规则"],
   ruleCount: ["Rules", "规则数"],
@@ -92,6 +135,14 @@ export const breakerStates = defineMessages({
   closed: ["Closed", "关闭"],
   open: ["Open", "熔断中"],
   "half-open": ["Half-open", "半开"],
+});
+
+export const sourceNames = defineMessages({
+  node: ["Node", "节点"],
+  config: ["Nacos", "Nacos"],
+  application: ["Application", "应用自身"],
+  unclear: ["Unclear", "不明确"],
+  none: ["None", "无"],
 });
 
 export const kindNames = defineMessages({

@@ -1,6 +1,6 @@
 <!-- @component A time series chart with a legend, a tooltip and an optional limit line. -->
 <script lang="ts">
-  import { formatCompact, formatTime, theme } from "../../lib";
+  import { formatCompact, formatDuration, formatSeconds, formatTime, theme } from "../../lib";
   import type { TraceExemplar } from "../../lib/api";
   import ErrorNotice from "../ErrorNotice.svelte";
   import { m } from "../messages";
@@ -41,6 +41,7 @@
   const hasData = $derived(series.some(({ values }) => values.some((value) => value !== null)));
   // The plot is rebuilt only if this string changes, not for each new sample.
   const colors = $derived(hasData ? entries.map(({ color }) => color).join() : "");
+  const unitMs = $derived(format === formatDuration ? 1 : format === formatSeconds ? 1000 : undefined);
   const hovered = $derived(
     entries
       .flatMap((entry) => (cursor?.values[entry.index] == null ? [] : [{ ...entry, value: cursor.values[entry.index] ?? 0 }]))
@@ -50,7 +51,7 @@
 
   $effect(() => {
     if (!module || !colors) return;
-    const options = { colors: colors.split(","), height, isDark: theme.isDark, format: (value: number) => format(value) };
+    const options = { colors: colors.split(","), height, isDark: theme.isDark, unitMs, format: (value: number) => format(value) };
     const created = new module.Plot(host, { ...options, oncursor: (moved) => (cursor = moved), onlayout: (drawn) => (layout = drawn) });
     plot = created;
     return () => {

@@ -2,9 +2,10 @@
 
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
-import { formatTime } from "../../lib";
+import { formatDurationTick, formatTime } from "../../lib";
 import type { Series } from "../types";
 import { COLORS } from "./colors";
+import { durationTicks } from "./ticks";
 
 const DAY_MS = 86_400_000;
 
@@ -29,6 +30,8 @@ export interface PlotOptions {
   height: number;
   isDark: boolean;
   format: (value: number) => string;
+  /** The length of one unit in milliseconds, if the values are durations. */
+  unitMs?: number;
   oncursor: (cursor: Cursor | undefined) => void;
   onlayout: (layout: Layout) => void;
 }
@@ -43,6 +46,17 @@ function timeLabels(_: uPlot, ticks: number[], _axis: number, _space: number, st
   const spansDays = (ticks.at(-1) ?? 0) - (ticks[0] ?? 0) >= DAY_MS;
   const [from, to] = stepMs >= DAY_MS ? [5, 10] : spansDays ? [5, 16] : [11, stepMs < 60_000 ? 19 : 16];
   return ticks.map((ms) => formatTime(ms).slice(from, to));
+}
+
+function durationAxis(unitMs: number, height: number): uPlot.Axis {
+  const count = Math.max(3, Math.floor(height / 32));
+  return {
+    splits: (_, _axis, min, max) => durationTicks(min * unitMs, max * unitMs, count).map((ms) => ms / unitMs),
+    values: (_, ticks) => {
+      const stepMs = Math.round(((ticks[1] ?? 0) - (ticks[0] ?? 0)) * unitMs);
+      return ticks.map((tick) => formatDurationTick(tick * unitMs, stepMs));
+    },
+  };
 }
 
 function drawLimit(plot: uPlot, limit: number): void {
@@ -85,7 +99,7 @@ export class Plot {
   readonly #observer: ResizeObserver;
   #data: PlotData = { series: [] };
 
-  constructor(host: HTMLElement, { colors, height, isDark, format, oncursor, onlayout }: PlotOptions) {
+  constructor(host: HTMLElement, { colors, height, isDark, format, unitMs, oncursor, onlayout }: PlotOptions) {
     const axis: uPlot.Axis = {
       stroke: isDark ? "#9ca5b6" : "#5a6375",
       font: `11px ${getComputedStyle(host).fontFamily}`,
@@ -116,7 +130,7 @@ export class Plot {
       },
       axes: [
         { ...axis, size: 26, space: 64, grid: { show: false }, values: timeLabels },
-        { ...axis, size: valueAxisWidth, space: 32, values: (_, ticks) => ticks.map((tick) => format(tick)) },
+        { ...axis, size: valueAxisWidth, space: 32, values: (_, ticks) => ticks.map((tick) => format(tick)), ...(unitMs && durationAxis(unitMs, height)) },
       ],
       series: [{}, ...lines],
       hooks: {

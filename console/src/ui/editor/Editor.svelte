@@ -70,12 +70,14 @@
   <div role="status">
     {#if shown}<button type="button" onclick={() => editor?.goToLine(shown.line)}>{m.atLine(shown.line, shown.message)}</button>{/if}
   </div>
+  {#if !readonly}<p class="muted small">{m.tabHint}</p>{/if}
 </div>
 
 <style>
   .editor { overflow: hidden; border: 1px solid var(--border-strong); border-radius: 8px; background: var(--surface); }
   .editor:focus-within { border-color: var(--accent); box-shadow: 0 0 0 1px var(--accent); }
   .editor.invalid { border-color: var(--bad); box-shadow: none; }
+  p { padding: 2px 12px; border-top: 1px solid var(--border); }
   .host { min-height: var(--editor-min); }
   button {
     display: block; width: 100%; height: auto; padding: 8px 12px; border: 0; border-radius: 0; background: var(--bad-bg);

@@ -1,6 +1,6 @@
 // CodeMirror, which is loaded on demand. It is mounted in a shadow root, where it uses adopted style sheets that the CSP allows.
 
-import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
+import { defaultKeymap, history, historyKeymap, indentWithTab } from "@codemirror/commands";
 import { bracketMatching, indentOnInput } from "@codemirror/language";
 import { setDiagnostics } from "@codemirror/lint";
 import { MergeView, unifiedMergeView } from "@codemirror/merge";
@@ -12,6 +12,8 @@ import { m } from "../messages";
 import type { Language, SyntaxProblem } from "../types";
 import { findSyntaxError, LANGUAGES } from "./languages";
 import { editorTheme } from "./theme";
+
+const TAB_RELEASE_MS = 5000;
 
 const shadowRoot = (host: HTMLElement) => host.shadowRoot ?? host.attachShadow({ mode: "open" });
 
@@ -61,6 +63,13 @@ const replaceSelection = EditorView.domEventHandlers({
   },
 });
 
+/** Lets the next Tab move the focus. It consumes the key, so that a surrounding dialog stays open. */
+function releaseTab(view: EditorView): boolean {
+  if (view.state.readOnly) return false;
+  view.setTabFocusMode(TAB_RELEASE_MS);
+  return true;
+}
+
 export interface Settings {
   language: Language;
   readonly: boolean;
@@ -81,8 +90,10 @@ export class TextEditor {
       if (!docChanged || this.#isReplacing) return;
       this.#text = state.doc.sliceString(0, undefined, this.#separator);
       onchange(this.#text);
+      // Edits by key bindings cause no native event, but a surrounding form must notice them.
+      host.dispatchEvent(new Event("input", { bubbles: true }));
     });
-    const keys = keymap.of([...defaultKeymap, ...historyKeymap, ...searchKeymap]);
+    const keys = keymap.of([...defaultKeymap, ...historyKeymap, ...searchKeymap, indentWithTab, { key: "Escape", run: releaseTab }]);
     const editing = [history(), indentOnInput(), bracketMatching(), highlightActiveLine(), replaceSelection, keys];
     this.#view = new EditorView({ root, parent: root, extensions: [base(label), editing, this.#settings.of([]), listener] });
   }

@@ -1,0 +1,173 @@
+// The rules that an application enforces, with the source of each kind, and the changes of those sources.
+//
+// Sentinel replaces all rules of a kind at once, so each kind has exactly one source: the node, a configuration, or something in the
+// application that the node cannot see.
+
+import { cli, get, isSame, pollWith, put, RequestError, url, type Resource, type Rows } from "../../lib";
+import type { InstanceRules, NamespaceRules } from "../../lib/api";
+import { itemName, itemPath, versionOf } from "../configs/item";
+import { areSameRules } from "./compare";
+import { findCandidates, ignoreMissing, matchingSources, type DataSource } from "./data-sources";
+import { isObject, KINDS, type Kind, type Rule } from "./fields";
+import { kindNames, m } from "./messages";
+import { commandOf, isShadow, publish, rulesPath, toBook, type RuleBook } from "./rule-book";
+
+/** By default, the token server reads the cluster rules of this group itself. */
+const TOKEN_SERVER_GROUP = "SENTINEL_GROUP";
+
+export type Source =
+  | { type: "node" }
+  | { type: "config"; config: DataSource }
+  /** The instances have these rules from their code, a file or another server. */
+  | { type: "application" }
+  /** No instance has a rule of this kind, or none is running. */
+  | { type: "none" }
+  /** A change could remove rules that the user does not see. */
+  | { type: "unclear"; reason: "unreachable" | "disagreement" | "ambiguous" };
+
+export interface EnforcedRules {
+  app: string;
+  /** The rules of all sources. */
+  book: RuleBook;
+  /** The rules of the node alone. */
+  stored: RuleBook;
+  history: NamespaceRules | undefined;
+  sources: Record<Kind, Source>;
+  instances: InstanceRules[];
+  /** Empty lists that the application watches, and whose kind is unknown. */
+  unassigned: DataSource[];
+}
+
+const listOf = (rules: unknown) => (Array.isArray(rules) ? rules.filter(isObject) : []);
+const shadows = (kind: Kind, rules: unknown) => listOf(rules).filter((rule) => isShadow({ kind, rule }));
+const blocking = (kind: Kind, rules: unknown) => listOf(rules).filter((rule) => !isShadow({ kind, rule }));
+
+/** The node pushes a list unless it has only shadow rules. An empty list removes the instances' rules. */
+export const isManaged = (kind: Kind, rules: Rule[] | undefined) => Array.isArray(rules) && (!rules.length || blocking(kind, rules).length > 0);
+
+function findSource(app: string, kind: Kind, instances: InstanceRules[], candidates: DataSource[]): Source {
+  const lists = instances.filter(({ error }) => !error).map(({ rules }) => listOf(rules[kind]));
+  const reported = lists.find((list) => list.length) ?? [];
+  const [config, other] = matchingSources(candidates, app, kind, reported);
+
+  if (other) return { type: "unclear", reason: "ambiguous" };
+  if (config) return { type: "config", config };
+  if (lists.length < instances.length) return { type: "unclear", reason: "unreachable" };
+  if (lists.some((list) => !areSameRules(kind, list, reported))) return { type: "unclear", reason: "disagreement" };
+  return { type: reported.length ? "application" : "none" };
+}
+
+export async function loadRules(app: string): Promise<EnforcedRules> {
+  const [history, { rows: instances }] = await Promise.all([
+    get<NamespaceRules>(rulesPath(app)).catch(ignoreMissing),
+    get<Rows<InstanceRules>>(`${rulesPath(app)}/enforced`),
+  ]);
+  const candidates = await findCandidates(app, instances.map(({ ip }) => ip));
+  const stored = toBook(history?.rules, history?.revision);
+
+  const local = { ...stored.local };
+  const sources = {} as Record<Kind, Source>;
+  for (const kind of KINDS) {
+    const source: Source = isManaged(kind, local[kind]) ? { type: "node" } : findSource(app, kind, instances, candidates);
+    sources[kind] = source;
+    if (source.type === "node") continue;
+
+    const reported = instances.map(({ rules }) => listOf(rules[kind])).find((list) => list.length) ?? [];
+    const own = source.type === "config" ? source.config.rules : reported;
+    if (own.length) local[kind] = [...own, ...shadows(kind, local[kind])];
+  }
+
+  const isAssigned = (config: DataSource) => Object.values(sources).some((source) => source.type === "config" && source.config === config);
+  const unassigned = candidates.filter((config) => !config.rules.length && config.isEditable && !isAssigned(config));
+  return { app, book: { ...stored, local }, stored, history, sources, instances, unassigned };
+}
+
+export function followRules(app: () => string | false, intervalMs = 3000): Resource<EnforcedRules> {
+  // A question mark in the key would make the rest of a name count as a query.
+  const key = () => app() && encodeURIComponent(app());
+  return pollWith(key, intervalMs, async (name) => ({ body: await loadRules(decodeURIComponent(name)) }));
+}
+
+/** Returns the kinds in which an instance enforces other rules than their source has. */
+export function differingKinds({ book }: EnforcedRules, instance: InstanceRules): Kind[] {
+  return instance.error ? [] : KINDS.filter((kind) => !areSameRules(kind, blocking(kind, book.local[kind]), listOf(instance.rules[kind])));
+}
+
+/** Makes an empty configuration the source of a kind that has no rules yet. */
+export function withSource(rules: EnforcedRules, kind: Kind, configName: string): EnforcedRules {
+  const config = rules.unassigned.find(({ key }) => itemName(key) === configName);
+  return config && rules.sources[kind].type === "none" ? { ...rules, sources: { ...rules.sources, [kind]: { type: "config", config } } } : rules;
+}
+
+/** Returns the kinds whose blocking rules differ between the current rules and `after`. */
+export const changedKinds = ({ book }: EnforcedRules, after: RuleBook) =>
+  KINDS.filter((kind) => !isSame(blocking(kind, book.local[kind]), blocking(kind, after.local[kind])));
+
+/** Returns the reason why the rules of a kind cannot be changed here. */
+export function obstacle({ sources }: EnforcedRules, kind: Kind): string | undefined {
+  const source = sources[kind];
+  if (source.type === "unclear") return m[source.reason](kindNames[kind]);
+  return source.type === "config" && !source.config.isEditable ? m.editInConfig(source.config.key.data_id) : undefined;
+}
+
+/** Splits a change into the new lists of configurations and the node's new rules. */
+function plan(rules: EnforcedRules, after: RuleBook): { configs: [DataSource, Rule[]][]; node: RuleBook } {
+  const changed = changedKinds(rules, after);
+  const configs: [DataSource, Rule[]][] = [];
+  const node = { ...after, local: { ...after.local }, cluster: { ...after.cluster } };
+
+  for (const kind of KINDS) {
+    const source = rules.sources[kind];
+    const isChanged = changed.includes(kind);
+    if (source.type === "node" || source.type === "none") continue;
+
+    if (source.type === "config") {
+      if (isChanged) configs.push([source.config, blocking(kind, after.local[kind])]);
+      if (source.config.key.group === TOKEN_SERVER_GROUP && kind in node.cluster) node.cluster[kind] = rules.stored.cluster[kind];
+    } else if (isChanged) {
+      node.local[kind] ??= [];
+      continue;
+    }
+
+    // The kind stays with its source. Only the node can have its shadow rules.
+    const shadowRules = shadows(kind, after.local[kind]);
+    if (shadowRules.length) node.local[kind] = shadowRules;
+    else delete node.local[kind];
+  }
+  return { configs, node };
+}
+
+/** Publishes a list through the ordinary route of configurations, so the user's permissions and the namespace's approvals apply. */
+function publishToSource({ key, item }: DataSource, rules: Rule[]): Promise<unknown> {
+  const indent = /^[ \t]+/m.exec(item?.live?.content ?? "")?.[0] ?? "  ";
+  const about = { ...item?.live?.about, type: item?.live?.about.type || "json", author: "" };
+  const release = { ...about, content: `${JSON.stringify(rules, null, indent)}\n`, expected_md5: item?.live?.md5 ?? "" };
+  return put(url(itemPath(key), { expected_version: item ? versionOf(item) : 0 }), release);
+}
+
+/** Stores each changed kind in its source. It fails with a conflict if that source has changed since `rules` were read. */
+export async function publishRules(rules: EnforcedRules, after: RuleBook): Promise<void> {
+  const reason = changedKinds(rules, after).map((kind) => obstacle(rules, kind)).find(Boolean);
+  if (reason) throw new Error(reason);
+
+  const { configs, node } = plan(rules, after);
+  for (const [config, list] of configs) await publishToSource(config, list);
+  if (!isSame(node, rules.stored)) await publish(rules.app, rules.stored, node);
+}
+
+/** Applies a change of one rule to the newest rules, and repeats that if another change comes in between. */
+export async function publishChange(app: string, change: (rules: EnforcedRules) => [EnforcedRules, RuleBook], attempts = 3): Promise<void> {
+  try {
+    await publishRules(...change(await loadRules(app)));
+  } catch (error) {
+    const isConflict = error instanceof RequestError && error.reason === "edit_conflict";
+    if (!isConflict || attempts === 1) throw error;
+    await publishChange(app, change, attempts - 1);
+  }
+}
+
+export function commandsOf(rules: EnforcedRules, after: RuleBook): string {
+  const { configs, node } = plan(rules, after);
+  const publishes = configs.map(([{ key }]) => cli("config", "put", itemName(key), "rules.json"));
+  return [...publishes, commandOf(rules.app, rules.stored, node)].filter(Boolean).join("\n");
+}

@@ -1,0 +1,40 @@
+// Modules of the console that need no browser.
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import ts from "typescript";
+
+function load(file) {
+  const source = readFileSync(new URL(`../src/${file}`, import.meta.url), "utf8");
+  const { outputText } = ts.transpileModule(source, { compilerOptions: { module: "esnext", target: "esnext" } });
+  return import(`data:text/javascript,${encodeURIComponent(outputText)}`);
+}
+const { mergeText } = await load("lib/merge.ts");
+const { durationTicks } = await load("ui/chart/ticks.ts");
+
+test("texts are merged line by line", () => {
+  // Each letter is a line: base, mine, theirs, the result, and whether the changes overlap.
+  const cases = [
+    ["abc", "Abc", "abC", "AbC", false],
+    ["ab", "Ab", "aB", "AB", false],
+    ["a", "am", "at", "atm", false],
+    ["a", "A", "at", "At", false],
+    ["", "m", "t", "tm", false],
+    ["abc", "ac", "abcd", "acd", false],
+    ["abc", "aXc", "aXc", "aXc", false],
+    ["abcd", "aMcd", "aTcD", "aMcD", true],
+    ["abc", "ac", "aBc", "ac", true],
+    ["abc", "aBc", "", "aBc", true],
+  ];
+  const text = (letters) => [...letters].join("\n");
+  for (const [base, mine, theirs, value, overlaps] of cases) {
+    assert.deepEqual(mergeText(text(base), text(mine), text(theirs)), { value: text(value), overlaps }, `${base} ${mine} ${theirs}`);
+  }
+});
+
+test("the ticks of durations are round in their unit", () => {
+  assert.deepEqual(durationTicks(0, 220, 5), [0, 50, 100, 150, 200]);
+  assert.deepEqual(durationTicks(0, 440_000, 5), [0, 120_000, 240_000, 360_000]);
+  assert.deepEqual(durationTicks(0, 4e8, 3), [0, 172_800_000, 345_600_000]);
+  assert.deepEqual(durationTicks(0, Infinity, 5), []);
+});
