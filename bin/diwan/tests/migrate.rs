@@ -13,19 +13,19 @@ use tempfile::TempDir;
 
 use crate::support::{diwan, start_on_host};
 
-fn start_ready_node(root: &TempDir) -> Node {
+pub(crate) fn start_ready_node(root: &TempDir) -> Node {
     let host = free_host();
     let node = start_on_host(root.path(), &host, &[]);
     node.wait_for_roles();
     node
 }
 
-fn nacos_address(node: &Node) -> String {
+pub(crate) fn nacos_address(node: &Node) -> String {
     format!("{}:8848", node.host)
 }
 
 /// Sends `METHOD ROUTE` to version 1 of a node's Open API, and returns the body.
-fn nacos_request(node: &Node, request: &str) -> String {
+pub(crate) fn nacos_request(node: &Node, request: &str) -> String {
     let request = request.replacen(' ', " /nacos/v1/", 1);
     raw_http_request(&nacos_address(node), &request, "Host: node\r\n", "")
         .unwrap()
@@ -33,7 +33,7 @@ fn nacos_request(node: &Node, request: &str) -> String {
 }
 
 /// Returns the instances of a service in `public`, including disabled ones.
-fn list_instances(node: &Node, service: &str) -> Vec<Value> {
+pub(crate) fn list_instances(node: &Node, service: &str) -> Vec<Value> {
     let query = format!("serviceName={service}&clusterName=DEFAULT&pageNo=1&pageSize=9");
     let page = nacos_request(node, &format!("GET ns/catalog/instances?{query}"));
     let page: Value = serde_json::from_str(&page).unwrap_or_default();
@@ -45,6 +45,8 @@ fn list_instances(node: &Node, service: &str) -> Vec<Value> {
 struct MockNacos {
     content: &'static str,
     weight: f64,
+    /// Type of the instance's health check.
+    checker: &'static str,
     /// Whether the tenants "" and "public" have different values under one name.
     has_both_publics: bool,
     /// Requests that contain this string fail.
@@ -73,6 +75,10 @@ impl MockNacos {
                 namespace("prod", "生产", json!("live"), 2),
             ];
             json!({ "code": 200, "message": null, "data": all })
+        } else if has("/auth/users") {
+            json!({ "totalCount": 1, "pagesAvailable": 1, "pageItems": [{ "username": "ann" }] })
+        } else if has("search=blur") {
+            json!({ "totalCount": 1, "pagesAvailable": 1, "pageItems": [{ "tenant": "unlisted" }] })
         } else if has("search=accurate") {
             let is_public = !has("tenant=prod");
             if is_public {
@@ -96,7 +102,7 @@ impl MockNacos {
             json!({ "count": services.len(), "serviceList": services })
         } else if has("/catalog/service") {
             let cluster = json!({
-                "serviceName": "DEFAULT_GROUP@@db", "name": "DEFAULT", "healthChecker": { "type": "NONE" },
+                "serviceName": "DEFAULT_GROUP@@db", "name": "DEFAULT", "healthChecker": { "type": self.checker },
                 "defaultPort": 80, "defaultCheckPort": 80, "useIPPort4Check": true, "metadata": {},
             });
             json!({ "service": { "name": "db" }, "clusters": list_if(has("%40db"), cluster) })
@@ -146,6 +152,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     let source = Arc::new(Mutex::new(MockNacos {
         content: "a: 1",
         weight: 2.0,
+        checker: "NONE",
         has_both_publics: false,
         failing: "/catalog/instances",
     }));
@@ -199,6 +206,7 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     *source.lock() = MockNacos {
         content: "a: 2",
         weight: 3.0,
+        checker: "NONE",
         has_both_publics: false,
         failing: "no request",
     };
@@ -228,9 +236,36 @@ fn nacos_copy_is_complete_repeatable_and_keeps_target_changes() {
     assert_migration(&["--overwrite"], 0, "Made 1 change");
     assert_eq!(list_instances(&node, "db")[0]["weight"], 3.0);
 
-    // Invalid content, and a conflict between the namespaces "" and "public", cannot be copied.
+    // Invalid content is copied with a warning. The dry run predicts that blank content is not.
     source.lock().content = "a: [";
-    assert_migration(&[], 1, "config.validate_format");
+    assert_migration(
+        &["--dry-run"],
+        0,
+        "warning: applications may fail to load it",
+    );
+    assert_migration(&[], 0, "warning: applications may fail to load it");
+    assert_eq!(read(""), "a: [");
+    source.lock().content = " ";
+    assert_migration(
+        &["--dry-run"],
+        0,
+        "would leave 1 difference, and exit with 1",
+    );
+    assert_migration(&[], 1, "not copied: the content is blank");
+
+    // A health check that Diwan lacks is named in every run, like the users and the history.
+    source.lock().content = "a: [";
+    source.lock().checker = "MYSQL";
+    for omission in [
+        "db/DEFAULT: left out: its MYSQL",
+        "user ann: left out",
+        "namespace unlisted: left out",
+        "earlier releases",
+    ] {
+        assert_migration(&[], 0, omission);
+    }
+
+    // The namespaces "" and "public" have different values under one name.
     source.lock().has_both_publics = true;
     assert_migration(
         &[],

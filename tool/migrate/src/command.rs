@@ -42,6 +42,9 @@ pub(crate) struct NacosArguments {
     /// File with the password of --from-user
     #[arg(long, value_name = "FILE", requires = "from_user")]
     from_password_file: Option<PathBuf>,
+    /// PEM file with the certificate authorities of --from, instead of the system's
+    #[arg(long, value_name = "FILE")]
+    from_ca: Option<PathBuf>,
     /// Migrate only this namespace; may be repeated
     #[arg(long = "namespace", value_name = "ID")]
     pub(crate) namespaces: Vec<String>,
@@ -97,6 +100,9 @@ pub(crate) struct TargetArguments {
     /// File with the password of --to-user
     #[arg(long, value_name = "FILE", requires = "to_user")]
     to_password_file: Option<PathBuf>,
+    /// PEM file with the certificate authorities of --to, instead of the system's
+    #[arg(long, value_name = "FILE")]
+    to_ca: Option<PathBuf>,
     /// Print what would be copied, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -112,6 +118,7 @@ fn server_with_credentials(
     url: &str,
     user: Option<&str>,
     password_file: Option<&Path>,
+    ca: Option<&Path>,
 ) -> Result<Server, Error> {
     let credentials = match user.zip(password_file) {
         None => None,
@@ -120,7 +127,7 @@ fn server_with_credentials(
             password: read_text(file)?.trim_end_matches(['\r', '\n']).to_owned(),
         }),
     };
-    Server::new(url, credentials)
+    Server::new(url, credentials, ca)
 }
 
 impl TargetArguments {
@@ -129,6 +136,7 @@ impl TargetArguments {
             &self.to,
             self.to_user.as_deref(),
             self.to_password_file.as_deref(),
+            self.to_ca.as_deref(),
         )
     }
 }
@@ -139,6 +147,7 @@ impl NacosArguments {
             &self.from,
             self.from_user.as_deref(),
             self.from_password_file.as_deref(),
+            self.from_ca.as_deref(),
         )
     }
 

@@ -1,6 +1,11 @@
 //! Comparing and copying configurations and their beta releases.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use diwan_service_config::api::{CONTENT_BYTES_MAX, ChangeError};
+use diwan_service_config::find_warning;
+use diwan_service_config::state::Key;
 
 use crate::Error;
 use crate::compare::{AgreedDigests, TargetObject};
@@ -20,6 +25,10 @@ pub(crate) struct ReleaseName {
 }
 
 impl ReleaseName {
+    fn kind(&self) -> &'static str {
+        if self.is_beta { "beta" } else { "config" }
+    }
+
     pub(crate) async fn read(&self, server: &Server) -> Result<Option<Config>, Error> {
         if self.is_beta {
             server.beta_release(&self.config).await
@@ -41,13 +50,16 @@ fn release_digest(release: &Config) -> String {
     release.md5() + &Vec::from_iter(BTreeSet::from_iter(ips)).join(",")
 }
 
-fn release_metadata(release: &Config) -> [&str; 4] {
+fn release_metadata(release: &Config) -> ([&str; 3], BTreeSet<&str>) {
     let kind = if release.kind.is_empty() {
         "text"
     } else {
         &release.kind
     };
-    [kind, &release.app_name, &release.desc, &release.config_tags]
+    (
+        [kind, &release.app_name, &release.desc],
+        release.config_tags.split(',').collect(),
+    )
 }
 
 /// Copies configurations to a target.
@@ -61,8 +73,23 @@ impl ConfigCopier<'_> {
     /// Compares releases of the source with the target. `None` means that the source lacks one.
     pub(crate) async fn plan(
         &mut self,
-        releases: Vec<(ReleaseName, Option<Config>)>,
+        mut releases: Vec<(ReleaseName, Option<Config>)>,
     ) -> Result<Vec<Step<ReleaseWrite>>, Error> {
+        // The target would also reject a read of such a name.
+        let mut steps = Vec::new();
+        releases.retain(|(name, source)| {
+            let config = &name.config;
+            let Err(error) = Key::new(&config.namespace, &config.group, &config.data_id) else {
+                return true;
+            };
+            steps.extend(
+                source
+                    .is_some()
+                    .then(|| Step::report(name.kind(), config, State::Failed(error.to_string()))),
+            );
+            false
+        });
+
         let on_target = map_concurrently(&releases, async |(name, source)| {
             let target = name.read(self.target).await?;
             let is_new = source.is_some() && target.is_none() && !self.agreed.has_seen(name);
@@ -72,7 +99,6 @@ impl ConfigCopier<'_> {
         });
         let on_target = on_target.await?;
 
-        let mut steps = Vec::new();
         for ((name, source), (target, was_deleted)) in releases.into_iter().zip(on_target) {
             let state = if was_deleted {
                 Some(State::DeletedOnTarget)
@@ -82,18 +108,64 @@ impl ConfigCopier<'_> {
             let Some(state) = state else { continue };
 
             let is_permitted = state.needs_copy(self.overwrite) || state == State::Removed;
-            let kind = if name.is_beta { "beta" } else { "config" };
+            if !is_permitted {
+                steps.push(Step::report(name.kind(), &name.config, state));
+                continue;
+            }
+            if let Some(reason) = self.find_rejection(&name, source.as_ref()).await? {
+                steps.push(Step::report(
+                    name.kind(),
+                    &name.config,
+                    State::Failed(reason),
+                ));
+                continue;
+            }
+
+            let warning = source.as_ref().and_then(|release| {
+                let problem = find_warning(&release.kind, &name.config.data_id, &release.content)?;
+                let warning = format!("applications may fail to load it: {problem}");
+                Some(Step::report(
+                    name.kind(),
+                    &name.config,
+                    State::Warning(warning),
+                ))
+            });
             steps.push(Step {
-                finding: Finding::new(kind, &name.config, state),
-                write: is_permitted.then(|| ReleaseWrite {
+                finding: Finding::new(name.kind(), &name.config, state),
+                write: Some(ReleaseWrite {
                     name,
                     release: source,
                     expected_md5: target.map_or(ONLY_IF_ABSENT.to_owned(), |config| config.md5()),
                 }),
             });
+            steps.extend(warning);
         }
 
         Ok(steps)
+    }
+
+    /// Returns the reason why the target would reject a write. Finding it while planning lets a dry
+    /// run predict the result.
+    async fn find_rejection(
+        &self,
+        name: &ReleaseName,
+        release: Option<&Config>,
+    ) -> Result<Option<String>, Error> {
+        if let Some(release) = release {
+            let mut ips = release.beta_ips.split(',').filter(|_| name.is_beta);
+            if release.content.trim().is_empty() {
+                return Ok(Some("the content is blank".to_owned()));
+            }
+            if self.target.is_diwan() && release.content.len() > CONTENT_BYTES_MAX {
+                return Ok(Some(ChangeError::TooLarge.to_string()));
+            }
+            if let Some(ip) =
+                ips.find(|ip| self.target.is_diwan() && ip.trim().parse::<IpAddr>().is_err())
+            {
+                return Ok(Some(format!("{ip:?} is not an IP address")));
+            }
+        }
+        self.target.find_write_rejection(&name.config).await
     }
 
     fn compare(
@@ -121,9 +193,20 @@ impl ConfigCopier<'_> {
                 ))
             }
             (None, Some(source))
-                if is_copy && target.map(release_metadata) != Some(release_metadata(source)) =>
+                if target.map(release_metadata) != Some(release_metadata(source)) =>
             {
-                Some(State::Outdated)
+                if is_copy {
+                    Some(State::Outdated)
+                } else if name.is_beta {
+                    // Nacos stores no type, description or tags with a beta.
+                    None
+                } else if self.overwrite {
+                    Some(State::ChangedOnTarget)
+                } else {
+                    let warning = "it has another type, application, description or tags on the \
+                                   target; --overwrite replaces them";
+                    Some(State::Warning(warning.to_owned()))
+                }
             }
             (state, _) => state,
         }

@@ -61,6 +61,25 @@ pub enum Error {
     Database(String, DatabaseError),
     #[error("the database {0} has not responded within two minutes")]
     DatabaseTimeout(String),
+    #[error("nothing was imported from {}: {}", .0.display(), .1)]
+    ImportSource(PathBuf, crate::import::SourceError),
+    #[error("nothing was imported from {}:\n  {}\n--skip-invalid imports the rest", .0.display(), .1.join("\n  "))]
+    InvalidEntries(PathBuf, Vec<String>),
+    #[error(
+        "nothing was imported, because these configurations already exist: {0}; use --existing \
+         skip or --existing overwrite"
+    )]
+    ConfigsExist(String),
+    #[error(
+        "{error} (imported {done} of {total}; run the command again with --existing skip or overwrite)"
+    )]
+    ImportInterrupted {
+        error: Box<Error>,
+        done: usize,
+        total: usize,
+    },
+    #[error(transparent)]
+    Tls(#[from] diwan_core_net::TlsError),
     #[error("the source must be a file, or a mysql:// URL for `diwan migrate xxl-job --from`")]
     NotMySql,
 }

@@ -45,3 +45,16 @@ pub fn rocketmq_seeds() -> Vec<Vec<u8>> {
     seeds.extend([file.into(), acls.into()]);
     seeds
 }
+
+/// Reads `data` as an SQL dump of Nacos, with all of its configurations.
+pub fn fuzz_nacos_dump(data: &[u8]) {
+    if let Ok(source) = crate::nacos_dump::read_dump(data, None, jiff::tz::TimeZone::UTC) {
+        // Either result is acceptable. The reader must only not panic.
+        (0..source.item_count).map(source.read_item).for_each(drop);
+    }
+}
+
+/// Returns a dump with every table as a fuzz seed.
+pub fn nacos_dump_seeds() -> Vec<Vec<u8>> {
+    vec![include_bytes!("nacos_dump/example.sql").to_vec()]
+}

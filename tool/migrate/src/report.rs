@@ -28,6 +28,14 @@ pub(crate) enum State {
 }
 
 impl State {
+    /// Returns whether the target lacks something that a migration is meant to copy.
+    pub(crate) fn is_difference(&self) -> bool {
+        !matches!(
+            self,
+            Self::OnlyOnTarget | Self::Omitted(_) | Self::Warning(_)
+        )
+    }
+
     /// Returns whether the source's value is to be written.
     pub(crate) fn needs_copy(&self, overwrite: bool) -> bool {
         match self {
@@ -99,11 +107,23 @@ pub(crate) struct Step<W> {
     pub(crate) write: Option<W>,
 }
 
+impl<W> Step<W> {
+    /// Returns a step that only reports.
+    pub(crate) fn report(kind: &'static str, name: &impl ToString, state: State) -> Self {
+        Self {
+            finding: Finding::new(kind, name, state),
+            write: None,
+        }
+    }
+}
+
 /// Prints findings. It prints a lasting difference or error only when it first appears.
 #[derive(Clone)]
 pub(crate) struct Report {
     json: bool,
     lasting: BTreeSet<Finding>,
+    /// The lasting findings that have appeared since the last [`Self::end_round`].
+    repeated: BTreeSet<Finding>,
     last_error: Option<String>,
     changes: usize,
 }
@@ -113,6 +133,7 @@ impl Report {
         Self {
             json,
             lasting: BTreeSet::new(),
+            repeated: BTreeSet::new(),
             last_error: None,
             changes: 0,
         }
@@ -130,11 +151,22 @@ impl Report {
             self.lasting.retain(|existing| {
                 (existing.kind, &existing.name) != (finding.kind, &finding.name)
             });
-        } else if !self.lasting.insert(finding) {
-            return;
+        } else {
+            self.repeated.insert(finding.clone());
+            if !self.lasting.insert(finding) {
+                return;
+            }
         }
 
         print_text(&(line + "\n"));
+    }
+
+    /// Forgets the findings that a complete round has looked for and not found, so that they are
+    /// printed again if they return.
+    pub(crate) fn end_round(&mut self, was_compared: impl Fn(&Finding) -> bool) {
+        let repeated = std::mem::take(&mut self.repeated);
+        self.lasting
+            .retain(|finding| repeated.contains(finding) || !was_compared(finding));
     }
 
     /// Prints a line for people, which JSON output omits.
@@ -163,9 +195,8 @@ impl Report {
         let mut has_omissions = false;
 
         for finding in differences {
-            let is_omitted = matches!(finding.state, State::Omitted(_));
-            has_omissions |= is_omitted;
-            count += usize::from(finding.state != State::OnlyOnTarget && !is_omitted);
+            has_omissions |= matches!(finding.state, State::Omitted(_));
+            count += usize::from(finding.state.is_difference());
             // The failure of the write has already explained this difference.
             let is_same = |existing: &Finding| {
                 (existing.kind, &existing.name) == (finding.kind, &finding.name)

@@ -4,18 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use diwan_wire_sql_dump::{DumpError, Row};
+
 /// The reason why a database cannot be imported.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     #[error(transparent)]
-    Io(#[from] std::io::Error),
-    #[error("the file is UTF-16; save it as UTF-8")]
-    Utf16,
-    #[error("the file is compressed; unpack it first")]
-    Compressed,
-    /// The line number and the reason.
-    #[error("line {0}: {1}")]
-    Dump(usize, String),
+    Dump(#[from] DumpError),
     /// The row and the reason.
     #[error("{0}: {1}")]
     Row(String, String),
@@ -62,9 +57,6 @@ impl Table {
         matches!(self, Self::Groups | Self::Jobs | Self::Users)
     }
 }
-
-/// The values of a row by lower-case column name. A `NULL` has no entry.
-pub type Row = BTreeMap<String, String>;
 
 /// The contents of an XXL-JOB database.
 #[derive(Debug, Default)]

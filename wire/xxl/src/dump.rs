@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::BufRead;
 
-use crate::statements::{Chunk, ChunkReader};
-use crate::syntax::{StatementError, parse_insert_columns, parse_row, parse_table_columns};
-use crate::tokens::Tokens;
+use diwan_wire_sql_dump::{
+    Chunk, ChunkReader, DumpError, StatementError, Tokens, parse_insert_columns, parse_row,
+    parse_table_columns,
+};
+
 use crate::{Database, ImportError, Table};
 
 /// The words that can come between a statement's verb and its table.
@@ -97,15 +99,7 @@ impl Database {
 
 impl DumpReader {
     fn read_chunk(&mut self, verb: Verb, table: Table, chunk: &Chunk) -> Result<(), ImportError> {
-        let text = str::from_utf8(&chunk.bytes).map_err(|error| {
-            let valid_prefix = &chunk.bytes[..error.valid_up_to()];
-            let line = chunk.line + valid_prefix.split(|byte| *byte == b'\n').count() - 1;
-            let reason = "the file is not UTF-8; convert it, or dump the database again with \
-                       --default-character-set=utf8mb4";
-            ImportError::Dump(line, reason.to_owned())
-        })?;
-
-        let mut tokens = Tokens::new(text);
+        let mut tokens = Tokens::new(chunk.text()?);
         let result = match verb {
             Verb::Create => self.read_create_table(table, &mut tokens),
             Verb::Insert => self.read_insert(table, &mut tokens, chunk.is_row),
@@ -114,7 +108,7 @@ impl DumpReader {
 
         result.map_err(|error| {
             let line = chunk.line + tokens.lines_read();
-            ImportError::Dump(line, format!("{}: {error}", table.name()))
+            DumpError::Invalid(line, format!("{}: {error}", table.name())).into()
         })
     }
 

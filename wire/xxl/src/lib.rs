@@ -8,9 +8,7 @@ mod database;
 mod dump;
 pub mod fuzz;
 pub mod rpc;
-mod statements;
-mod syntax;
-mod tokens;
 
 pub use convert::{RETRY_DELAY_MS, cron_fields, job_name, split_list};
-pub use database::{Database, ImportError, Row, Table};
+pub use database::{Database, ImportError, Table};
+pub use diwan_wire_sql_dump::Row;

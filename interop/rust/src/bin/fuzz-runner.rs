@@ -62,6 +62,8 @@ enum CorpusKind {
     Queues,
     /// Apollo's export files and access keys.
     Apollo,
+    /// SQL dumps of Nacos' database.
+    NacosDump,
     /// RocketMQ's ACLs, and the messages of its name server.
     RocketMqAcl,
     /// Dumps of XXL-JOB's database, and its Hessian calls.
@@ -158,6 +160,11 @@ const TARGETS: [FuzzTarget; 40] = [
         name: "apollo",
         run: diwan_tool_migrate::fuzz::fuzz_apollo,
         corpus_kind: CorpusKind::Apollo,
+    },
+    FuzzTarget {
+        name: "dump",
+        run: diwan_tool_migrate::fuzz::fuzz_nacos_dump,
+        corpus_kind: CorpusKind::NacosDump,
     },
     FuzzTarget {
         name: "acl",
@@ -506,6 +513,7 @@ fn load_corpus(kind: CorpusKind, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         CorpusKind::RocketMq => return diwan_wire_rocketmq::fuzz::seeds(),
         CorpusKind::Queues => return diwan_service_mq::fuzz::seed_inputs(),
         CorpusKind::Apollo => return diwan_tool_migrate::fuzz::apollo_seeds(),
+        CorpusKind::NacosDump => return diwan_tool_migrate::fuzz::nacos_dump_seeds(),
         CorpusKind::RocketMqAcl => return diwan_tool_migrate::fuzz::rocketmq_seeds(),
         CorpusKind::Xxl => return diwan_wire_xxl::fuzz::seed_inputs(),
         CorpusKind::Jobs => return diwan_service_job::fuzz::job_seeds(),

@@ -226,6 +226,9 @@ impl Composer {
                 ..
             } => {
                 self.check_depth()?;
+                if style == ScalarStyle::DoubleQuoted && source.replace(r"\\", "").contains(r"\/") {
+                    return Err(r"Spring rejects the escape \/; write only the slash".to_owned());
+                }
                 (
                     Node::Scalar(resolve_scalar(value, tag.as_deref(), style)?),
                     anchor,
@@ -439,6 +442,7 @@ mod tests {
             ("a: !!int x", "1:4 x is not a number"),
             ("a:\t1", "1:3 Spring rejects a tab"),
             ("a: \"x\"\t\nb: 1", "1:7 Spring rejects a tab"),
+            (r#"a: "\/""#, "1:4 Spring rejects the escape"),
             ("a: @x@", "1:4 found character"),
             ("a: 1\nb: \u{1}", "2:4 control characters"),
             ("a: 1\n...\nb: 2", "3:1 did not find"),
@@ -469,6 +473,7 @@ mod tests {
             "a: !!str 1\nb: ! 1\nc: !!set {x, y}\nd: !!int \"1\"",
             "a: 1\t\nb: x\ty \t# c\td\ne: |\n  x\n  \ty\nf: \"\t\"",
             "a: {ports:[1, 2]}",
+            r#"a: "\\/""#,
             r#"a: "\uD83D\uDE00""#,
             &nested,
         ] {

@@ -1,6 +1,7 @@
 //! `diwan migrate nacos`: one copy and a comparison, and then the loops of `--follow`.
 
 mod mirror;
+mod omissions;
 mod persistent;
 
 use std::cell::RefCell;
@@ -8,13 +9,16 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use diwan_core_terminal::format_count;
+use diwan_service_config::api::NAMESPACES_GROUP;
+use diwan_service_config::state::Key;
 use tokio::time::{Instant, sleep};
 
 use crate::Error;
 use crate::command::NacosArguments;
 use crate::compare::AgreedDigests;
 use crate::configs::{self, ConfigCopier, ReleaseName};
-use crate::open_api::{Namespace, Registry, Server, ServiceName, map_concurrently};
+use crate::open_api::{ConfigName, Namespace, Registry, Server, ServiceName, map_concurrently};
 use crate::report::{Finding, Report, State, Step};
 use mirror::Mirror;
 use persistent::InstanceCopier;
@@ -45,35 +49,40 @@ struct Migration<'a> {
 
 /// The differences in namespaces and configurations.
 struct ConfigPlan {
-    namespaces: Vec<Namespace>,
+    namespaces: Vec<Step<Namespace>>,
     configs: Vec<Step<configs::ReleaseWrite>>,
 }
 
-fn missing_namespace_finding(namespace: &Namespace) -> Finding {
-    Finding::new("namespace", &namespace.id, State::Missing)
-}
-
-/// Returns all findings of a plan, and the number of its writes.
-fn findings_and_write_count(
+/// Returns each finding of a plan, and whether a write resolves it.
+fn planned_findings(
     plan: ConfigPlan,
     instances: Vec<Step<persistent::InstanceWrite>>,
-) -> (Vec<Finding>, usize) {
-    let namespaces = plan
-        .namespaces
+) -> Vec<(Finding, bool)> {
+    fn findings<W>(steps: Vec<Step<W>>) -> impl Iterator<Item = (Finding, bool)> {
+        steps
+            .into_iter()
+            .map(|step| (step.finding, step.write.is_some()))
+    }
+    findings(plan.namespaces)
+        .chain(findings(plan.configs))
+        .chain(findings(instances))
+        .collect()
+}
+
+/// Prints the plan of a dry run, and the result that the real run would have.
+fn preview(planned: Vec<(Finding, bool)>, omissions: Vec<Finding>, report: &mut Report) {
+    let writes = planned.iter().filter(|(_, is_written)| *is_written).count();
+    let remaining = planned
         .iter()
-        .map(|step| (missing_namespace_finding(step), true));
-    let configs = plan
-        .configs
-        .into_iter()
-        .map(|step| (step.finding, step.write.is_some()));
-    let instances = instances
-        .into_iter()
-        .map(|step| (step.finding, step.write.is_some()));
-    let (all_findings, writes): (_, Vec<bool>) = namespaces.chain(configs).chain(instances).unzip();
-    (
-        all_findings,
-        writes.into_iter().filter(|step| *step).count(),
-    )
+        .filter(|(finding, is_written)| !is_written && finding.state.is_difference())
+        .count();
+
+    let findings = planned.into_iter().map(|(finding, _)| finding);
+    report.preview(findings.chain(omissions).collect(), writes);
+    if remaining > 0 {
+        let differences = format_count(remaining, "difference");
+        report.note(&format!("It would leave {differences}, and exit with 1."));
+    }
 }
 
 /// Copies namespaces, configurations and persistent instances. Returns whether the target matches
@@ -84,6 +93,13 @@ pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Er
     if source.url("") == target.url("") {
         return Err(Error::SameServer);
     }
+
+    let namespace = arguments
+        .namespaces
+        .first()
+        .map_or("public", String::as_str);
+    source.detect_api(namespace).await?;
+    target.detect_api(namespace).await?;
 
     let migration = Migration {
         arguments,
@@ -100,14 +116,20 @@ pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Er
     let mut instances = InstanceCopier {
         target,
         overwrite,
+        reports_health: false,
         agreed: AgreedDigests::default(),
     };
     let mut report = Report::new(arguments.target.json);
 
     let (plan, instance_plan) = migration.plan(&mut configs, &mut instances).await?;
+    let namespaces = migration.namespaces.borrow().clone();
+    let omissions = omissions::find_omissions(source, target, &namespaces).await?;
     if arguments.target.dry_run {
-        let (planned, writes) = findings_and_write_count(plan, instance_plan);
-        report.preview(planned, writes);
+        preview(
+            planned_findings(plan, instance_plan),
+            omissions,
+            &mut report,
+        );
         return Ok(true);
     }
 
@@ -116,12 +138,16 @@ pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Er
 
     // Compare again, to report what still differs.
     let (plan, instance_plan) = migration.plan(&mut configs, &mut instances).await?;
-    let is_complete = report.conclude(findings_and_write_count(plan, instance_plan).0);
+    let remaining = planned_findings(plan, instance_plan)
+        .into_iter()
+        .map(|(finding, _)| finding);
+    let is_complete = report.conclude(remaining.chain(omissions).collect());
     if !arguments.follow {
         return Ok(is_complete);
     }
 
-    report.note("Following. Mirrored instances expire after this command stops.");
+    instances.reports_health = true;
+    report.note("Following. Ephemeral mirrors expire after this command stops.");
     let mirrors = [
         Mirror::new(target, "mirror on the target"),
         Mirror::new(source, "mirror on the source"),
@@ -148,13 +174,13 @@ impl Migration<'_> {
     }
 
     /// Determines the migrated namespaces, and returns those that the target lacks.
-    async fn plan_namespaces(&self) -> Result<Vec<Namespace>, Error> {
+    async fn plan_namespaces(&self) -> Result<Vec<Step<Namespace>>, Error> {
         let selected = &self.arguments.namespaces;
         let mut listed = match self.source.namespaces().await? {
             None if selected.is_empty() => return Err(Error::NoNamespaceList(self.source.url(""))),
             listed => listed.unwrap_or_default(),
         };
-        let ids = if selected.is_empty() {
+        let mut ids: Vec<String> = if selected.is_empty() {
             listed
                 .iter()
                 .map(|namespace| namespace.id.clone())
@@ -175,8 +201,52 @@ impl Migration<'_> {
                     .is_some_and(|listed_namespaces| lacks(listed_namespaces, &namespace.id))
         });
 
+        // The target would reject every request for a namespace with an invalid ID.
+        let mut steps = Vec::new();
+        ids.retain(|id| {
+            let error = Key::new(id, "group", "id")
+                .err()
+                .map(|error| State::Failed(error.to_string()));
+            let is_valid = error.is_none();
+            steps.extend(error.map(|state| Step::report("namespace", id, state)));
+            is_valid
+        });
+
+        for namespace in listed
+            .into_iter()
+            .filter(|namespace| ids.contains(&namespace.id))
+        {
+            steps.push(match self.find_namespace_rejection(&namespace).await? {
+                Some(reason) => Step::report("namespace", &namespace.id, State::Failed(reason)),
+                None => Step {
+                    finding: Finding::new("namespace", &namespace.id, State::Missing),
+                    write: Some(namespace),
+                },
+            });
+        }
+
         self.namespaces.replace(ids);
-        Ok(listed)
+        Ok(steps)
+    }
+
+    /// Returns the reason why the target would not create a namespace.
+    async fn find_namespace_rejection(
+        &self,
+        namespace: &Namespace,
+    ) -> Result<Option<String>, Error> {
+        // Source: alibaba/nacos:console/src/main/java/com/alibaba/nacos/console/controller/NamespaceController.java
+        if namespace.name.contains(['@', '#', '$', '%', '^', '&', '*']) {
+            return Ok(Some(
+                "its name has one of the characters @#$%^&*".to_owned(),
+            ));
+        }
+
+        let description = ConfigName {
+            namespace: "public".to_owned(),
+            group: NAMESPACES_GROUP.to_owned(),
+            data_id: namespace.id.clone(),
+        };
+        self.target.find_write_rejection(&description).await
     }
 
     /// Compares the namespaces and configurations of both servers. Unless `depth` is `Full`, only
@@ -196,14 +266,16 @@ impl Migration<'_> {
             let target_md5s = self.target.list_configs(&id).await?.md5s;
             for config in BTreeSet::from_iter(source_list.md5s.keys().chain(target_md5s.keys())) {
                 if source_list.ambiguous.contains(config) {
-                    let finding =
-                        Finding::new("config", config, State::Failed(AMBIGUOUS.to_owned()));
-                    config_steps.push(Step {
-                        finding,
-                        write: None,
-                    });
+                    config_steps.push(Step::report(
+                        "config",
+                        config,
+                        State::Failed(AMBIGUOUS.to_owned()),
+                    ));
                 } else if depth == ComparisonDepth::Full
-                    || source_list.md5s.get(config) != target_md5s.get(config)
+                    || source_list
+                        .md5s
+                        .get(config)
+                        .is_none_or(|md5| md5.is_empty() || Some(md5) != target_md5s.get(config))
                 {
                     names.extend([false, true].map(|is_beta| ReleaseName {
                         config: config.clone(),
@@ -232,9 +304,13 @@ impl Migration<'_> {
         copier: &mut ConfigCopier<'_>,
         report: &mut Report,
     ) -> Result<(), Error> {
-        for namespace in &plan.namespaces {
-            let result = self.target.create_namespace(namespace).await;
-            report.print(missing_namespace_finding(namespace).with_write_result(result)?);
+        for Step { finding, write } in plan.namespaces {
+            report.print(match write {
+                Some(namespace) => {
+                    finding.with_write_result(self.target.create_namespace(&namespace).await)?
+                }
+                None => finding,
+            });
         }
         copier.apply(plan.configs, report).await
     }
@@ -278,6 +354,14 @@ impl Migration<'_> {
             if is_due {
                 last_full = Instant::now();
             }
+            if result.is_ok() {
+                // Every round compares content, but only a full one compares betas and metadata.
+                report.end_round(|finding| {
+                    let is_about_content =
+                        !matches!(finding.state, State::Warning(_) | State::Failed(_));
+                    is_due || finding.kind == "config" && is_about_content
+                });
+            }
             report.record_attempt("copy configurations", result);
         }
     }
@@ -316,16 +400,25 @@ impl Migration<'_> {
                     .iter()
                     .filter(|(_, instance)| instance.ephemeral);
                 on_target
-                    .update(ephemeral, &target, may_remove, &mut report)
+                    .update(ephemeral, &source, &target, may_remove, &mut report)
                     .await?;
+                on_source.adopt_persistent(&source);
                 on_source
-                    .update(target.instances.iter(), &source, may_remove, &mut report)
+                    .update(
+                        target.instances.iter(),
+                        &target,
+                        &source,
+                        may_remove,
+                        &mut report,
+                    )
                     .await
             };
 
             let result = round.await;
             if result.is_err() {
                 last_failure = Some(Instant::now());
+            } else {
+                report.end_round(|_| true);
             }
             report.record_attempt("mirror instances", result);
             sleep(self.arguments.interval()).await;

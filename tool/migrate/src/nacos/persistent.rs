@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::mirror::is_mirror;
 use crate::Error;
 use crate::compare::{AgreedDigests, TargetObject};
 use crate::open_api::{Cluster, Instance, InstanceName, Registry, Server, ServiceName};
@@ -11,7 +12,13 @@ use crate::report::{Finding, Report, State, Step};
 /// change on the target is detectable.
 pub(super) const COPIED_KEY: &str = "diwan.copied";
 
-pub(super) struct InstanceWrite {
+pub(super) enum InstanceWrite {
+    Copy(Box<InstanceCopy>),
+    /// Sets the health of an instance that has no health check.
+    Health(InstanceName, bool),
+}
+
+pub(super) struct InstanceCopy {
     name: InstanceName,
     /// The instance to register, or `None` to deregister.
     instance: Option<Instance>,
@@ -20,7 +27,7 @@ pub(super) struct InstanceWrite {
     cluster: Option<Cluster>,
 }
 
-/// Hashes everything except the health, which each server determines itself.
+/// Hashes everything except the health, which changes without an edit.
 fn instance_digest(instance: &Instance) -> String {
     let metadata = Vec::from_iter(
         instance
@@ -45,6 +52,9 @@ pub(super) struct InstanceCopier<'a> {
     pub(super) target: &'a Server,
     pub(super) overwrite: bool,
     pub(super) agreed: AgreedDigests<InstanceName>,
+    /// Whether to report that the health checks of the two servers disagree. Directly after a copy,
+    /// the target has not checked the instance yet.
+    pub(super) reports_health: bool,
 }
 
 impl InstanceCopier<'_> {
@@ -63,7 +73,8 @@ impl InstanceCopier<'_> {
         source: &Registry,
         target: &Registry,
     ) -> Vec<Step<InstanceWrite>> {
-        let originals = persistent_instances(source);
+        let mut originals = persistent_instances(source);
+        originals.retain(|_, instance| !is_mirror(instance));
         let copies = persistent_instances(target);
         let mut names = BTreeSet::from_iter(self.agreed.keys_on_both_sides().cloned());
         names.extend(
@@ -82,7 +93,8 @@ impl InstanceCopier<'_> {
             // A copy carries the digest that it was written with. It no longer matches after an
             // edit.
             let mark = copy.and_then(|entry| entry.metadata.get(COPIED_KEY));
-            let is_copy = mark == target_digest.as_ref();
+            // A mirror is left over from a migration in the opposite direction.
+            let is_copy = mark == target_digest.as_ref() || copy.is_some_and(is_mirror);
             let on_target = target_digest
                 .as_deref()
                 .map(|digest| TargetObject { digest, is_copy });
@@ -91,29 +103,82 @@ impl InstanceCopier<'_> {
                 .agreed
                 .compare(&name, source_digest.as_deref(), on_target)
             {
-                None => continue,
+                None => {
+                    let instances = original.zip(copy);
+                    steps.extend(
+                        instances.and_then(|pair| self.plan_health(&name, pair, source, target)),
+                    );
+                    continue;
+                }
                 // The application has moved, and has registered the instance on the target itself.
                 Some(State::Removed) if mark.is_none() => State::OnlyOnTarget,
                 Some(state) => state,
             };
 
             let is_permitted = state.needs_copy(self.overwrite) || state == State::Removed;
-            let key = (name.service.clone(), name.cluster.clone());
-            let cluster = source.clusters.get(&key);
+            let is_mixed = || {
+                target
+                    .instances
+                    .iter()
+                    .any(|(other, instance)| other.service == name.service && instance.ephemeral)
+            };
+            if is_permitted && original.is_some() && is_mixed() {
+                let reason = "its service has ephemeral instances on the target".to_owned();
+                steps.push(Step::report("instance", &name, State::Failed(reason)));
+                continue;
+            }
+
+            // The cluster's settings are copied only if the target lacks the cluster.
+            let cluster = source
+                .cluster_of(&name)
+                .filter(|_| target.cluster_of(&name).is_none());
             steps.push(Step {
                 finding: Finding::new("instance", &name, state),
-                write: is_permitted.then(|| InstanceWrite {
-                    name,
-                    instance: original.cloned(),
-                    is_update: copy.is_some(),
-                    // The cluster's settings are copied only if the target lacks the cluster.
-                    cluster: cluster
-                        .filter(|_| !target.clusters.contains_key(&key))
-                        .cloned(),
+                write: is_permitted.then(|| {
+                    InstanceWrite::Copy(Box::new(InstanceCopy {
+                        name,
+                        instance: original.cloned(),
+                        is_update: copy.is_some(),
+                        cluster: cluster.map(Cluster::with_supported_check),
+                    }))
                 }),
             });
         }
+
+        steps.extend(compare_health_checks(originals.into_keys(), source, target));
+        steps.extend(compare_service_settings(source, target));
         steps
+    }
+
+    /// Compares the health of an original and its copy. Without a health check, only a request to
+    /// the source changes it, so it is copied.
+    fn plan_health(
+        &self,
+        name: &InstanceName,
+        (original, copy): (&Instance, &Instance),
+        source: &Registry,
+        target: &Registry,
+    ) -> Option<Step<InstanceWrite>> {
+        if original.healthy == copy.healthy {
+            return None;
+        }
+
+        let is_unchecked = |registry: &Registry| {
+            registry
+                .cluster_of(name)
+                .is_some_and(|cluster| cluster.check_type() == "NONE")
+        };
+        if is_unchecked(source) && is_unchecked(target) && copy.metadata.contains_key(COPIED_KEY) {
+            return Some(Step {
+                finding: Finding::new("health of instance", name, State::Outdated),
+                write: Some(InstanceWrite::Health(name.clone(), original.healthy)),
+            });
+        }
+
+        let side = if original.healthy { "source" } else { "target" };
+        let warning = State::Warning(format!("it is healthy only on the {side}"));
+        self.reports_health
+            .then(|| Step::report("instance", name, warning))
     }
 
     pub(super) async fn apply(
@@ -123,7 +188,12 @@ impl InstanceCopier<'_> {
     ) -> Result<(), Error> {
         for step in steps {
             let result = match step.write {
-                Some(write) => step.finding.with_write_result(self.write(write).await),
+                Some(InstanceWrite::Copy(copy)) => {
+                    step.finding.with_write_result(self.write(*copy).await)
+                }
+                Some(InstanceWrite::Health(name, is_healthy)) => step
+                    .finding
+                    .with_write_result(self.target.set_health(&name, is_healthy).await),
                 None => Ok(step.finding),
             };
             report.print(result?);
@@ -131,7 +201,7 @@ impl InstanceCopier<'_> {
         Ok(())
     }
 
-    async fn write(&mut self, write: InstanceWrite) -> Result<(), Error> {
+    async fn write(&mut self, write: InstanceCopy) -> Result<(), Error> {
         let Some(mut instance) = write.instance else {
             self.target.deregister(&write.name, false).await?;
             self.agreed.record(&write.name, None);
@@ -155,4 +225,48 @@ impl InstanceCopier<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// Reports each cluster of persistent instances whose health check differs on the target.
+fn compare_health_checks<'a>(
+    instances: impl Iterator<Item = &'a InstanceName>,
+    source: &Registry,
+    target: &Registry,
+) -> Vec<Step<InstanceWrite>> {
+    let mut states = BTreeMap::new();
+
+    for name in instances {
+        let Some(original) = source.cluster_of(name) else {
+            continue;
+        };
+        let expected = original.describe_check();
+        let state = match target.cluster_of(name).map(Cluster::describe_check) {
+            Some(found) if found == expected => continue,
+            _ if !original.is_supported() => State::Omitted(format!(
+                "its {} health check, which Diwan lacks; a TCP check replaces it",
+                original.check_type()
+            )),
+            Some(found) => State::Warning(format!(
+                "its health check is {expected} on the source, and {found} on the target"
+            )),
+            None => continue,
+        };
+        states.insert(format!("{}/{}", name.service, name.cluster), state);
+    }
+
+    let steps = states
+        .into_iter()
+        .map(|(name, state)| Step::report("cluster", &name, state));
+    steps.collect()
+}
+
+fn compare_service_settings(source: &Registry, target: &Registry) -> Vec<Step<InstanceWrite>> {
+    let differing = source
+        .settings
+        .iter()
+        .filter(|(name, settings)| target.settings.get(name) != Some(settings));
+    let omission = State::Omitted("its metadata, selector or protection threshold".to_owned());
+    differing
+        .map(|(name, _)| Step::report("service", name, omission.clone()))
+        .collect()
 }

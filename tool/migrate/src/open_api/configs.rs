@@ -2,7 +2,8 @@
 //!
 //! Sources:
 //! alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/{ConfigController,HistoryController}.java,
-//! alibaba/nacos:console/src/main/java/com/alibaba/nacos/console/controller/NamespaceController.java
+//! alibaba/nacos:console/src/main/java/com/alibaba/nacos/console/controller/NamespaceController.java,
+//! alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/v3
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,12 +12,19 @@ use diwan_core_http::Method;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{Server, or_default};
+use super::{ApiVersion, Server, has_error_code, or_default};
 use crate::Error;
 
 const PUBLIC: &str = "public";
 const CONFIGS: &str = "/v1/cs/configs";
+const V3_CONFIG: &str = "/v3/admin/cs/config";
+const V3_BETA: &str = "/v3/admin/cs/config/beta";
 const NAMESPACES: &str = "/v1/console/namespaces";
+const V3_NAMESPACE: &str = "/v3/admin/core/namespace";
+const V3_NAMESPACES: &str = "/v3/admin/core/namespace/list";
+/// The error codes of version 3 for a missing configuration and a failed compare-and-set.
+const RESOURCE_NOT_FOUND: i32 = 20_004;
+const RESOURCE_CONFLICT: i32 = 20_005;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Namespace {
@@ -45,6 +53,7 @@ impl fmt::Display for ConfigName {
 /// The configurations of a namespace.
 #[derive(Default)]
 pub(crate) struct ConfigListing {
+    /// The MD5 of each configuration. It is empty if the server has not listed it.
     pub(crate) md5s: BTreeMap<ConfigName, String>,
     /// Names that have different content under the two tenants of `public`.
     pub(crate) ambiguous: BTreeSet<ConfigName>,
@@ -81,42 +90,33 @@ impl Config {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Page<T> {
-    pages_available: usize,
-    page_items: Vec<T>,
+pub(super) struct Page<T> {
+    pub(super) pages_available: usize,
+    pub(super) page_items: Vec<T>,
 }
 
-/// The envelope in which some routes report an error with status 200.
-#[derive(Deserialize)]
-struct Envelope<T> {
-    code: i32,
-    message: Option<String>,
-    data: Option<T>,
+/// Replaces the error of version 3 for a missing release. The status alone is not enough, because a
+/// gateway can also return 404, and a missing release causes a deletion.
+fn none_if_absent<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if has_error_code(&error, &[RESOURCE_NOT_FOUND]) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 impl Server {
-    fn unwrap_envelope<T>(&self, route: &str, envelope: Envelope<T>) -> Result<Option<T>, Error> {
-        match envelope.code {
-            0 | 200 => Ok(envelope.data),
-            code => {
-                let message = envelope.message.unwrap_or_default();
-                Err(self.invalid_response_error(route, &format!("code {code}: {message:.300}")))
-            }
-        }
-    }
-
     /// Returns the namespaces, or `None` if the server has no route that lists them.
     pub(crate) async fn namespaces(&self) -> Result<Option<Vec<Namespace>>, Error> {
         // Nacos 3 serves the first route only on the port of its console.
-        for route in [NAMESPACES, "/v3/admin/core/namespace/list"] {
-            let envelope = match self.get(route, &[]).await {
+        for route in self.by_version(&[NAMESPACES, V3_NAMESPACES][..], &[V3_NAMESPACES]) {
+            let body = match self.send(Method::GET, route, &[], &[]).await {
                 Err(Error::Rejected {
                     status: 404 | 410, ..
                 }) => continue,
                 other => other?,
             };
 
-            let namespaces: Option<Vec<Namespace>> = self.unwrap_envelope(route, envelope)?;
+            let namespaces: Option<Vec<Namespace>> = self.unwrap_envelope(route, &body)?;
             let mut namespaces = namespaces
                 .ok_or_else(|| self.invalid_response_error(route, &"the list is missing"))?;
             for namespace in namespaces.iter_mut().filter(|entry| entry.id.is_empty()) {
@@ -128,18 +128,22 @@ impl Server {
     }
 
     pub(crate) async fn create_namespace(&self, namespace: &Namespace) -> Result<(), Error> {
+        let route = self.by_version(NAMESPACES, V3_NAMESPACE);
         let form = [
-            ("customNamespaceId", &*namespace.id),
+            (
+                self.by_version("customNamespaceId", "namespaceId"),
+                &*namespace.id,
+            ),
             ("namespaceName", &namespace.name),
             ("namespaceDesc", &namespace.description),
         ];
 
-        let body = self.send(Method::POST, NAMESPACES, &form, &[]).await?;
-        if self.decode(NAMESPACES, &body)? {
+        let body = self.send(Method::POST, route, &form, &[]).await?;
+        if self.decode_data(route, &body)? {
             return Ok(());
         }
         Err(Error::Rejected {
-            url: self.url(NAMESPACES),
+            url: self.url(route),
             status: 200,
             message: "the namespace exists, or its ID or name is invalid".to_owned(),
         })
@@ -157,27 +161,30 @@ impl Server {
         struct ListedConfig {
             #[serde(default, deserialize_with = "or_default")]
             tenant: String,
+            #[serde(alias = "groupName")]
             group: String,
             data_id: String,
-            // Nacos does not list the MD5.
-            content: String,
+            // Version 1 lists no MD5, and version 3 no content.
+            content: Option<String>,
+            md5: Option<String>,
         }
 
         let mut digests = BTreeMap::new();
         for number in 1_usize.. {
             let query = [
                 ("search", "accurate"),
-                ("tenant", tenant),
-                ("group", ""),
+                (self.by_version("tenant", "namespaceId"), tenant),
+                (self.by_version("group", "groupName"), ""),
                 ("dataId", ""),
                 ("pageNo", &number.to_string()),
                 ("pageSize", "100"),
             ];
 
-            let mut page: Page<ListedConfig> = self.get(CONFIGS, &query).await?;
+            let route = self.by_version(CONFIGS, "/v3/admin/cs/config/list");
+            let mut page: Page<ListedConfig> = self.get_data(route, &query).await?;
             // Nacos 3 and Diwan respond with the same list for both tenants of `public`.
             page.page_items
-                .retain(|item| item.tenant == tenant || namespace != PUBLIC);
+                .retain(|item| item.tenant == tenant || !self.has_two_tenants(namespace));
 
             let is_last = number >= page.pages_available || page.page_items.is_empty();
             digests.extend(page.page_items.into_iter().map(|item| {
@@ -186,7 +193,10 @@ impl Server {
                     group: item.group,
                     data_id: item.data_id,
                 };
-                (name, format!("{:x}", md5::compute(item.content)))
+                let md5 = item
+                    .content
+                    .map(|content| format!("{:x}", md5::compute(content)));
+                (name, md5.or(item.md5).unwrap_or_default())
             }));
             if is_last {
                 break;
@@ -194,6 +204,10 @@ impl Server {
         }
 
         Ok(digests)
+    }
+
+    fn has_two_tenants(&self, namespace: &str) -> bool {
+        namespace == PUBLIC && self.version.get() == ApiVersion::V1
     }
 
     /// Lists the configurations of a namespace.
@@ -207,7 +221,7 @@ impl Server {
             ..ConfigListing::default()
         };
 
-        if namespace == PUBLIC {
+        if self.has_two_tenants(namespace) {
             let unnamed = self.list_md5s(namespace, "").await?;
             let mut named = self.in_named_public.borrow_mut();
             named.extend(listing.md5s.keys().cloned());
@@ -232,10 +246,14 @@ impl Server {
         name: &'a ConfigName,
         extra: &[(&'a str, &'a str)],
     ) -> Vec<(&'a str, &'a str)> {
-        let is_unnamed = name.namespace == PUBLIC && !self.in_named_public.borrow().contains(name);
+        let is_unnamed =
+            self.has_two_tenants(&name.namespace) && !self.in_named_public.borrow().contains(name);
         let name = [
-            ("tenant", if is_unnamed { "" } else { &*name.namespace }),
-            ("group", &name.group),
+            (
+                self.by_version("tenant", "namespaceId"),
+                if is_unnamed { "" } else { &*name.namespace },
+            ),
+            (self.by_version("group", "groupName"), &name.group),
             ("dataId", &name.data_id),
         ];
         [&name, extra].concat()
@@ -243,6 +261,13 @@ impl Server {
 
     /// Returns the live release. Nacos reads it from its database, not from a node's cache.
     pub(crate) async fn live_release(&self, name: &ConfigName) -> Result<Option<Config>, Error> {
+        if self.version.get() == ApiVersion::V3 {
+            return none_if_absent(
+                self.get_data(V3_CONFIG, &self.name_parameters(name, &[]))
+                    .await,
+            );
+        }
+
         let query = self.name_parameters(name, &[("show", "all")]);
         let body = self.send(Method::GET, CONFIGS, &query, &[]).await?;
         if body.is_empty() {
@@ -252,11 +277,59 @@ impl Server {
     }
 
     pub(crate) async fn beta_release(&self, name: &ConfigName) -> Result<Option<Config>, Error> {
-        self.unwrap_envelope(
-            CONFIGS,
-            self.get(CONFIGS, &self.name_parameters(name, &[("beta", "true")]))
-                .await?,
-        )
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct GrayRelease {
+            #[serde(flatten)]
+            config: Config,
+            /// A [`GrayRule`] as JSON text.
+            gray_rule: String,
+        }
+        #[derive(Deserialize)]
+        struct GrayRule {
+            expr: String,
+        }
+
+        if self.version.get() == ApiVersion::V1 {
+            let query = self.name_parameters(name, &[("beta", "true")]);
+            let body = self.send(Method::GET, CONFIGS, &query, &[]).await?;
+            return self.unwrap_envelope(CONFIGS, &body);
+        }
+
+        let response = self
+            .get_data(V3_BETA, &self.name_parameters(name, &[]))
+            .await;
+        let Some(GrayRelease { config, gray_rule }) = none_if_absent(response)? else {
+            return Ok(None);
+        };
+        let rule: GrayRule = self.decode(V3_BETA, gray_rule.as_bytes())?;
+        Ok(Some(Config {
+            beta_ips: rule.expr,
+            ..config
+        }))
+    }
+
+    /// Returns the reason why Diwan would not let this user publish a configuration. Nacos has no
+    /// such request.
+    pub(crate) async fn find_write_rejection(
+        &self,
+        name: &ConfigName,
+    ) -> Result<Option<String>, Error> {
+        if !self.is_diwan() {
+            return Ok(None);
+        }
+
+        let query = self.name_parameters(name, &[("show", "writable")]);
+        match self.send(Method::GET, CONFIGS, &query, &[]).await {
+            // An earlier release of Diwan treats the request as a read.
+            Ok(_) | Err(Error::Rejected { status: 404, .. }) => Ok(None),
+            Err(Error::Rejected {
+                status: 400..500,
+                message,
+                ..
+            }) => Ok(Some(message)),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns whether the configuration has ever had a value.
@@ -265,7 +338,8 @@ impl Server {
             name,
             &[("search", "accurate"), ("pageNo", "1"), ("pageSize", "1")],
         );
-        let page: Page<IgnoredAny> = self.get("/v1/cs/history", &query).await?;
+        let route = self.by_version("/v1/cs/history", "/v3/admin/cs/history/list");
+        let page: Page<IgnoredAny> = self.get_data(route, &query).await?;
         Ok(!page.page_items.is_empty())
     }
 
@@ -283,21 +357,34 @@ impl Server {
                 ("type", &config.kind),
                 ("appName", &config.app_name),
                 ("desc", &config.desc),
-                ("config_tags", &config.config_tags),
-                ("src_user", &config.create_user),
+                (
+                    self.by_version("config_tags", "configTags"),
+                    &config.config_tags,
+                ),
+                (self.by_version("src_user", "srcUser"), &config.create_user),
+                // Only Diwan checks the format. A migration copies whatever the source holds.
+                ("validateFormat", "false"),
             ],
         );
 
         let headers = [("casMd5", expected_md5), ("betaIps", &config.beta_ips)];
-        let body = self.send(Method::POST, CONFIGS, &form, &headers).await?;
-        let is_published: bool = self.decode(CONFIGS, &body)?;
-        is_published.then_some(()).ok_or(Error::ConcurrentChange)
+        let route = self.by_version(CONFIGS, V3_CONFIG);
+        let response = self.send(Method::POST, route, &form, &headers).await;
+        match response.and_then(|body| self.decode_data(route, &body)) {
+            Ok(true) => Ok(()),
+            Err(error) if !has_error_code(&error, &[RESOURCE_CONFLICT]) => Err(error),
+            _ => Err(Error::ConcurrentChange),
+        }
     }
 
     pub(crate) async fn delete(&self, name: &ConfigName, is_beta: bool) -> Result<(), Error> {
-        let query = self.name_parameters(name, if is_beta { &[("beta", "true")] } else { &[] });
-        self.send(Method::DELETE, CONFIGS, &query, &[])
+        let (route, extra) = match (self.version.get(), is_beta) {
+            (ApiVersion::V1, true) => (CONFIGS, &[("beta", "true")][..]),
+            (ApiVersion::V1, false) => (CONFIGS, &[][..]),
+            (ApiVersion::V3, true) => (V3_BETA, &[][..]),
+            (ApiVersion::V3, false) => (V3_CONFIG, &[][..]),
+        };
+        self.send_change(Method::DELETE, route, &self.name_parameters(name, extra))
             .await
-            .map(drop)
     }
 }

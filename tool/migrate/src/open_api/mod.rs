@@ -1,15 +1,18 @@
-//! A client of version 1 of Nacos' Open API, which Nacos and Diwan both serve.
+//! A client of Nacos' Open API. It uses version 1 if the server has it, and otherwise version 3.
 
 mod configs;
+mod inventory;
 mod naming;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_core_http::client::{Client, Limits, Origin, ReusePolicy};
 use diwan_core_http::{Method, Request, Response, StatusCode, header};
+use diwan_core_net::ClientTls;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
@@ -25,6 +28,7 @@ const LIMITS: Limits =
     Limits::new(Duration::from_secs(30), 512 << 20).with_connect_timeout(Duration::from_secs(3));
 /// Maximum number of concurrent requests of one task.
 const CONCURRENCY: usize = 8;
+const V3_LOGIN: &str = "/v3/auth/user/login";
 
 pub(crate) struct Credentials {
     pub(crate) user: String,
@@ -32,6 +36,34 @@ pub(crate) struct Credentials {
 }
 
 type Pairs<'a> = &'a [(&'a str, &'a str)];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ApiVersion {
+    V1,
+    /// The only version of Nacos 3.2. Earlier 3.x releases serve version 1 only if configured to.
+    V3,
+}
+
+/// The envelope of version 3, and of some routes of version 1. It can report an error with status
+/// 200.
+#[derive(Deserialize)]
+struct Envelope<T> {
+    code: i32,
+    message: Option<String>,
+    data: Option<T>,
+}
+
+/// Returns whether a server has rejected a request with one of `codes` in an envelope.
+fn has_error_code(error: &Error, codes: &[i32]) -> bool {
+    let Error::Rejected { message, .. } = error else {
+        return false;
+    };
+    // The message is only the start of the body, so it cannot be parsed.
+    let message = message.replace(' ', "");
+    codes
+        .iter()
+        .any(|code| message.contains(&format!("\"code\":{code},")))
+}
 
 /// A Nacos server or a Diwan node.
 pub(crate) struct Server {
@@ -41,6 +73,8 @@ pub(crate) struct Server {
     client: Client,
     credentials: Option<Credentials>,
     token: RefCell<String>,
+    version: Cell<ApiVersion>,
+    is_diwan: Cell<bool>,
     /// The configurations that were last listed under the tenant `public` instead of the empty one.
     in_named_public: RefCell<BTreeSet<ConfigName>>,
 }
@@ -71,8 +105,13 @@ fn encode_form(pairs: Pairs<'_>) -> String {
 }
 
 impl Server {
-    /// Creates a client for `url`. A URL without a path has the context path `/nacos`.
-    pub(crate) fn new(url: &str, credentials: Option<Credentials>) -> Result<Self, Error> {
+    /// Creates a client for `url`. A URL without a path has the context path `/nacos`. The
+    /// authorities in the file `ca` replace those of the system.
+    pub(crate) fn new(
+        url: &str,
+        credentials: Option<Credentials>,
+        ca: Option<&Path>,
+    ) -> Result<Self, Error> {
         let (origin, path) =
             Origin::parse(url).map_err(|reason| Error::Url(url.to_owned(), reason))?;
         let context = match &*path {
@@ -84,14 +123,68 @@ impl Server {
             idle_timeout: Duration::from_secs(5),
             needs_keep_alive_header: false,
         };
+        let mut client = Client::default().with_reuse(reuse);
+        if let Some(ca) = ca {
+            client = client.with_trust(ClientTls::from_files(ca, origin.server_name(), None)?);
+        }
+
         Ok(Self {
             origin,
             context: context.to_owned(),
-            client: Client::default().with_reuse(reuse),
+            client,
             credentials,
             token: RefCell::default(),
+            version: Cell::new(ApiVersion::V1),
+            is_diwan: Cell::new(false),
             in_named_public: RefCell::default(),
         })
+    }
+
+    /// Determines the version of the API with a search in `namespace`, and whether the server is
+    /// Diwan.
+    pub(crate) async fn detect_api(&self, namespace: &str) -> Result<(), Error> {
+        let query = [
+            ("search", "accurate"),
+            ("tenant", namespace),
+            ("namespaceId", namespace),
+            ("group", "diwan-migrate"),
+            ("groupName", "diwan-migrate"),
+            ("dataId", ""),
+            ("pageNo", "1"),
+            ("pageSize", "1"),
+        ];
+
+        // The status for a removed route depends on the release, and on gateways.
+        match self.send(Method::GET, "/v1/cs/configs", &query, &[]).await {
+            Err(Error::Rejected { status, .. }) if status != 403 => {
+                let response = self.send(Method::GET, "/v3/admin/cs/config/list", &query, &[]);
+                if let Ok(_) | Err(Error::Rejected { status: 403, .. }) = response.await {
+                    self.version.set(ApiVersion::V3);
+                }
+            }
+            Ok(_) | Err(Error::Rejected { .. }) => {
+                let state = self
+                    .get::<serde_json::Value>("/v1/console/server/state", &[])
+                    .await;
+                self.is_diwan
+                    .set(state.is_ok_and(|state| state["diwan_version"].is_string()));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Returns whether [`Self::detect_api`] has found Diwan.
+    pub(crate) fn is_diwan(&self) -> bool {
+        self.is_diwan.get()
+    }
+
+    /// Returns the argument for the server's version of the API.
+    fn by_version<T>(&self, v1: T, v3: T) -> T {
+        match self.version.get() {
+            ApiVersion::V1 => v1,
+            ApiVersion::V3 => v3,
+        }
     }
 
     /// Returns the address of a route, for messages.
@@ -139,15 +232,22 @@ impl Server {
         struct Login {
             access_token: String,
         }
-        const ROUTE: &str = "/v1/auth/users/login";
+
         let form = [
             ("username", &*credentials.user),
             ("password", &*credentials.password),
         ];
 
         self.token.take();
-        let response = self.send_once(&Method::POST, ROUTE, &form, &[]).await?;
-        let login: Login = self.decode(ROUTE, &self.body_if_successful(ROUTE, response)?)?;
+        let mut route = self.by_version("/v1/auth/users/login", V3_LOGIN);
+        let mut response = self.send_once(&Method::POST, route, &form, &[]).await?;
+        // The first login can precede the detection of the version.
+        if matches!(response.status().as_u16(), 404 | 410 | 501) && route != V3_LOGIN {
+            route = V3_LOGIN;
+            response = self.send_once(&Method::POST, route, &form, &[]).await?;
+        }
+
+        let login: Login = self.decode(route, &self.body_if_successful(route, response)?)?;
         self.token.replace(login.access_token);
         Ok(())
     }
@@ -194,6 +294,62 @@ impl Server {
     async fn get<T: DeserializeOwned>(&self, route: &str, query: Pairs<'_>) -> Result<T, Error> {
         self.decode(route, &self.send(Method::GET, route, query, &[]).await?)
     }
+
+    /// Returns the data of an envelope, or the error that it reports.
+    fn unwrap_envelope<T: DeserializeOwned>(
+        &self,
+        route: &str,
+        body: &[u8],
+    ) -> Result<Option<T>, Error> {
+        let envelope: Envelope<serde_json::Value> = self.decode(route, body)?;
+        if !matches!(envelope.code, 0 | 200) {
+            let message = envelope.message.unwrap_or_default();
+            let detail = envelope.data.unwrap_or_default();
+            return Err(Error::Rejected {
+                url: self.url(route),
+                status: 200,
+                message: format!(
+                    "{:.300}",
+                    format!("\"code\":{}, {message}: {detail}", envelope.code)
+                ),
+            });
+        }
+
+        let data = envelope.data.map(serde_json::from_value).transpose();
+        data.map_err(|error| self.invalid_response_error(route, &error))
+    }
+
+    /// Decodes a response that has an envelope only in version 3.
+    fn decode_data<T: DeserializeOwned>(&self, route: &str, body: &[u8]) -> Result<T, Error> {
+        match self.version.get() {
+            ApiVersion::V1 => self.decode(route, body),
+            ApiVersion::V3 => self
+                .unwrap_envelope(route, body)?
+                .ok_or_else(|| self.invalid_response_error(route, &"the data is missing")),
+        }
+    }
+
+    async fn get_data<T: DeserializeOwned>(
+        &self,
+        route: &str,
+        query: Pairs<'_>,
+    ) -> Result<T, Error> {
+        self.decode_data(route, &self.send(Method::GET, route, query, &[]).await?)
+    }
+
+    /// Sends a request whose response has no data of interest.
+    async fn send_change(
+        &self,
+        method: Method,
+        route: &str,
+        parameters: Pairs<'_>,
+    ) -> Result<(), Error> {
+        let body = self.send(method, route, parameters, &[]).await?;
+        if self.version.get() == ApiVersion::V3 {
+            self.unwrap_envelope::<serde::de::IgnoredAny>(route, &body)?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -207,7 +363,7 @@ mod tests {
             ("http://127.0.0.1:8848/", "127.0.0.1:8848/v1"),
             ("http://127.0.0.1:8848/a/b/", "127.0.0.1:8848/a/b/v1"),
         ] {
-            assert_eq!(Server::new(url, None).unwrap().url("/v1"), expected);
+            assert_eq!(Server::new(url, None, None).unwrap().url("/v1"), expected);
         }
     }
 }

@@ -99,14 +99,9 @@ enum Command {
     /// Manage namespaces
     #[command(subcommand)]
     Namespace(namespaces::NamespaceCommand),
-    /// Publish the configurations in a zip file exported from Nacos
-    Import {
-        #[command(flatten)]
-        archive: transfer::Archive,
-        /// Action to take if a configuration already exists
-        #[arg(long, value_enum, default_value = "abort")]
-        existing: transfer::Existing,
-    },
+    /// Import a zip file exported from Nacos, a directory of files, or an SQL dump of Nacos
+    #[cfg(feature = "migrate")]
+    Import(transfer::Import),
     /// Write the configurations of a namespace to a zip file that Nacos can import
     Export(transfer::Archive),
     /// Manage the users and permissions that apply when `config.login` is on
@@ -280,7 +275,8 @@ impl RunCommand for Config {
                 .print(format_watched_items),
             Command::Clone(arguments) => arguments.run(api),
             Command::Namespace(command) => command.run(api),
-            Command::Import { archive, existing } => archive.import(api, existing),
+            #[cfg(feature = "migrate")]
+            Command::Import(import) => import.run(api.node),
             Command::Export(archive) => archive.export(api),
             Command::User(command) => command.run(api),
             Command::Key(command) => command.run(api),

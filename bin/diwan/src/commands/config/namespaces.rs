@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use diwan_app_admin_client::config::{item_path, qualify_name};
 use diwan_core_terminal::{columns, format_count};
 use diwan_wire_admin::namespaces::{
-    CloneItem, CloneItems, ConflictPolicy, NamespaceList, PutNamespace, TransferQuery,
-    TransferReport, TransferStatus,
+    CloneItem, CloneItems, NamespaceList, PutNamespace, TransferQuery, TransferReport,
+    TransferStatus,
 };
 
 use super::transfer::Existing;
@@ -99,16 +99,10 @@ impl CloneArguments {
             });
         }
 
-        let policy = match self.existing {
-            Existing::Abort => ConflictPolicy::Abort,
-            Existing::Skip => ConflictPolicy::Skip,
-            Existing::Overwrite => ConflictPolicy::Overwrite,
-        };
-
         let request = api
             .post(&["namespaces", &self.to, "clone"])
             .query(&TransferQuery {
-                policy,
+                policy: self.existing.into(),
                 dry_run: self.dry_run,
             });
         let report = request
@@ -135,7 +129,7 @@ fn format_clone_report(report: &TransferReport, namespace: &str) -> String {
 
     let table = columns!(for entry in &report.entries;
         "GROUP" => entry.group, "DATA ID" => entry.data_id, "STATUS" => status(entry.status),
-        "COPIED" => entry.written, "ERROR" => entry.error);
+        "COPIED" => entry.written, "PROBLEM" => entry.error.as_ref().or(entry.warning.as_ref()));
     format!(
         "{table}Copied {} to namespace {namespace}.\n",
         format_count(report.written, "configuration")

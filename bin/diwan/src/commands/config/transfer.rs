@@ -1,14 +1,11 @@
-//! `diwan config import` and `diwan config export`: the zip files of the Nacos console.
+//! `diwan config export`, and `diwan config import`, whose logic is in `diwan-tool-migrate`.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use diwan_core_terminal::{format_count, progress};
 use diwan_service_config::api::{NAMESPACES_GROUP, export_format};
-use diwan_wire_admin::config::{
-    ConfigImport, ConfigImportQuery, ConfigImportReport, ImportedItem, ImportedRelease,
-};
+use diwan_wire_admin::namespaces::ConflictPolicy;
 use serde_json::json;
 
 use super::{namespace_items, path};
@@ -34,139 +31,44 @@ pub(super) enum Existing {
     Overwrite,
 }
 
-fn import_items(
-    api: Api<'_>,
-    items: Vec<ImportedItem>,
-    dry_run: bool,
-) -> Result<ConfigImportReport> {
-    let query = ConfigImportQuery {
-        overwrite: true,
-        dry_run,
-    };
-    let body = ConfigImport {
-        items,
-        ..ConfigImport::default()
-    };
-    api.post(&["import", "items"])
-        .query(&query)
-        .json(&body)
-        .fetch()
+impl From<Existing> for ConflictPolicy {
+    fn from(existing: Existing) -> Self {
+        match existing {
+            Existing::Abort => Self::Abort,
+            Existing::Skip => Self::Skip,
+            Existing::Overwrite => Self::Overwrite,
+        }
+    }
+}
+
+#[cfg(feature = "migrate")]
+#[derive(Args)]
+pub(super) struct Import {
+    #[command(flatten)]
+    arguments: diwan_tool_migrate::ImportArguments,
+    /// Action to take if a configuration already exists; an existing user is never changed
+    #[arg(long, value_enum, default_value = "abort")]
+    existing: Existing,
+}
+
+#[cfg(feature = "migrate")]
+impl Import {
+    pub(super) fn run(&self, node: &crate::options::Node) -> Result {
+        let timeout = std::time::Duration::from_millis(node.request_timeout);
+        let import = self
+            .arguments
+            .execute(self.existing.into(), &node.admin, timeout);
+        let summary = crate::block_on(import)??;
+
+        for warning in &summary.warnings {
+            eprintln!("warning: {warning}");
+        }
+        node.print(&json!(summary), || summary.to_string());
+        Ok(())
+    }
 }
 
 impl Archive {
-    /// Publishes the configurations of the zip file. Nothing is published if one of them is
-    /// invalid, or if one already exists and `policy` is [`Existing::Abort`].
-    pub(super) fn import(&self, api: Api<'_>, policy: Existing) -> Result {
-        let namespace = &self.namespace;
-        let mut entries = self.read_valid_entries(api)?;
-
-        let name = |item: &export_format::ExportEntry| {
-            format!("{namespace}/{}/{}", item.group, item.data_id)
-        };
-        let stored_names = BTreeSet::from_iter(
-            namespace_items(api, namespace)?
-                .into_iter()
-                .map(|item| item.name),
-        );
-        let existing = Vec::from_iter(
-            entries
-                .iter()
-                .map(name)
-                .filter(|item| stored_names.contains(item)),
-        );
-        if policy == Existing::Abort && !existing.is_empty() {
-            return Err(format!(
-                "nothing was imported, because these configurations already exist: {}; use \
-                 --existing skip or --existing overwrite",
-                existing.join(", ")
-            )
-            .into());
-        }
-
-        entries.retain(|entry| policy != Existing::Skip || !stored_names.contains(&name(entry)));
-        let published = entries.len();
-        let bar = progress::start_item_bar("Importing", published);
-        for (done, entry) in entries.into_iter().enumerate() {
-            let name = name(&entry);
-            let live = ImportedRelease {
-                content: entry.content,
-                about: entry.about,
-                ..ImportedRelease::default()
-            };
-            let item = ImportedItem {
-                namespace: namespace.clone(),
-                group: entry.group,
-                data_id: entry.data_id,
-                live: Some(live),
-                ..ImportedItem::default()
-            };
-            let result = import_items(api, vec![item], false);
-            result.map_err(|error| format!("{name}: {error} (imported {done} of {published})"))?;
-            bar.inc(1);
-        }
-        drop(bar);
-
-        api.node.print(
-            &json!({ "published": published, "existing": existing }),
-            || {
-                let published = format_count(published, "configuration");
-                let existing = existing.len();
-                format!(
-                    "Imported {published} into namespace {namespace}; {existing} already existed.\n"
-                )
-            },
-        );
-        Ok(())
-    }
-
-    /// Reads the entries of the zip file. Fails if the node would reject any of them.
-    fn read_valid_entries(&self, api: Api<'_>) -> Result<Vec<export_format::ExportEntry>> {
-        let file = self.file.display();
-        let namespace = &self.namespace;
-        let bytes = std::fs::read(&self.file).map_err(|error| format!("{file}: {error}"))?;
-        let export = export_format::read_export(&bytes, export_format::BYTES_MAX);
-        let export = export.map_err(|error| format!("{file}: {error}"))?;
-
-        for name in &export.skipped {
-            eprintln!("note: skipped {name}, which is not a configuration");
-        }
-
-        let unreadable = export.not_utf8.iter();
-        let mut rejected = Vec::from_iter(
-            unreadable.map(|(group, id)| format!("{group}/{id}: {}", export_format::NOT_UTF8)),
-        );
-        for entry in &export.entries {
-            let live = ImportedRelease {
-                content: entry.content.clone(),
-                about: entry.about.clone(),
-                ..ImportedRelease::default()
-            };
-            let item = ImportedItem {
-                namespace: namespace.clone(),
-                group: entry.group.clone(),
-                data_id: entry.data_id.clone(),
-                live: Some(live),
-                ..ImportedItem::default()
-            };
-            for outcome in import_items(api, vec![item], true)?.items {
-                let name = format!("{}/{}", entry.group, entry.data_id);
-                rejected.extend(outcome.error.map(|error| format!("{name}: {error}")));
-                if let Some(warning) = outcome.warning {
-                    eprintln!("warning: {name}: {warning}");
-                }
-            }
-        }
-        if !rejected.is_empty() {
-            return Err(format!(
-                "nothing was imported from {file}:\n  {}",
-                rejected.join("\n  ")
-            )
-            .into());
-        }
-
-        Ok(export.entries)
-    }
-
     pub(super) fn export(&self, api: Api<'_>) -> Result {
         let file = self.file.display();
         let namespace = &self.namespace;

@@ -2,8 +2,12 @@
 //!
 //! A general SQL parser would take longer to compile than most of Diwan's services.
 
-use crate::Row;
+use std::collections::BTreeMap;
+
 use crate::tokens::{Token, Tokens};
+
+/// The values of a row by lower-case column name. A `NULL` has no entry.
+pub type Row = BTreeMap<String, String>;
 
 const CURRENT_TIME_FUNCTIONS: [&str; 4] = ["now", "current_timestamp", "sysdate", "localtimestamp"];
 const VALUES_KEYWORDS: [&str; 2] = ["values", "value"];
@@ -21,7 +25,7 @@ const CONSTRAINT_KEYWORDS: [&str; 9] = [
 ];
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StatementError {
+pub enum StatementError {
     #[error("expected {0}")]
     Expected(&'static str),
     #[error("UPDATE and DELETE are not supported; load the file into a database and import that")]
@@ -38,7 +42,7 @@ pub(crate) enum StatementError {
 
 /// Returns the column names of a `CREATE TABLE`. Types and options differ between servers, and are
 /// not parsed.
-pub(crate) fn parse_table_columns(tokens: &mut Tokens) -> Result<Vec<String>, StatementError> {
+pub fn parse_table_columns(tokens: &mut Tokens) -> Result<Vec<String>, StatementError> {
     let mut columns = Vec::new();
     if !tokens.any(|token| token == Token::Symbol('(')) {
         return Ok(columns);
@@ -55,7 +59,7 @@ pub(crate) fn parse_table_columns(tokens: &mut Tokens) -> Result<Vec<String>, St
 }
 
 /// Reads an `INSERT` up to its first row, and returns the columns that it names.
-pub(crate) fn parse_insert_columns(tokens: &mut Tokens) -> Result<Vec<String>, StatementError> {
+pub fn parse_insert_columns(tokens: &mut Tokens) -> Result<Vec<String>, StatementError> {
     let mut columns = Vec::new();
     while !tokens.accept_symbol('(') {
         if tokens.accept_word(&VALUES_KEYWORDS) {
@@ -82,7 +86,7 @@ pub(crate) fn parse_insert_columns(tokens: &mut Tokens) -> Result<Vec<String>, S
 }
 
 /// Reads the row at the end of a statement.
-pub(crate) fn parse_row(tokens: &mut Tokens, columns: &[String]) -> Result<Row, StatementError> {
+pub fn parse_row(tokens: &mut Tokens, columns: &[String]) -> Result<Row, StatementError> {
     tokens.accept_word(&["row"]);
     if !tokens.accept_symbol('(') {
         return Err(StatementError::Expected("a row in parentheses"));
@@ -128,23 +132,32 @@ fn skip_final_clause(tokens: &mut Tokens) -> Result<(), StatementError> {
 
 /// Adds the next value to `row`, and returns the comma or parenthesis after it.
 fn parse_field(tokens: &mut Tokens, column: &str, row: &mut Row) -> Result<char, StatementError> {
+    if let Some(value) = parse_value(tokens, column)? {
+        row.insert(column.to_owned(), value);
+    }
+
+    match tokens.next() {
+        Some(Token::Symbol(delimiter @ (',' | ')'))) => Ok(delimiter),
+        Some(Token::Symbol(_)) => Err(StatementError::NotLiteral(column.to_owned())),
+        _ => Err(StatementError::Expected(
+            "a comma or a parenthesis after a value",
+        )),
+    }
+}
+
+/// Reads a value for `column`. Returns `None` for `NULL`, `DEFAULT` and the current time.
+pub fn parse_value(tokens: &mut Tokens, column: &str) -> Result<Option<String>, StatementError> {
     let not_literal = || StatementError::NotLiteral(column.to_owned());
 
     if tokens.accept_word(&CURRENT_TIME_FUNCTIONS) {
         if tokens.accept_symbol('(') && skip_list_item(tokens)? != ')' {
             return Err(not_literal());
         }
-    } else if !tokens.accept_word(&["null", "default"]) {
-        let value = parse_literal(tokens).ok_or_else(not_literal)?;
-        row.insert(column.to_owned(), value);
-    }
-
-    match tokens.next() {
-        Some(Token::Symbol(delimiter @ (',' | ')'))) => Ok(delimiter),
-        Some(Token::Symbol(_)) => Err(not_literal()),
-        _ => Err(StatementError::Expected(
-            "a comma or a parenthesis after a value",
-        )),
+        Ok(None)
+    } else if tokens.accept_word(&["null", "default"]) {
+        Ok(None)
+    } else {
+        parse_literal(tokens).map(Some).ok_or_else(not_literal)
     }
 }
 
@@ -189,7 +202,7 @@ fn decode_hex(digits: &str) -> Option<String> {
 }
 
 /// Returns the last part of a name such as `table.column`, in lower case.
-fn parse_column_name(tokens: &mut Tokens) -> Result<String, StatementError> {
+pub fn parse_column_name(tokens: &mut Tokens) -> Result<String, StatementError> {
     loop {
         let Some(Token::Word(name) | Token::Name(name) | Token::String(name)) = tokens.next()
         else {
@@ -219,7 +232,7 @@ fn skip_list_item(tokens: &mut Tokens) -> Result<char, StatementError> {
 mod tests {
     use super::*;
 
-    fn parse_value(literal: &str) -> Result<Option<String>, StatementError> {
+    fn parse_single_value(literal: &str) -> Result<Option<String>, StatementError> {
         let row = parse_row(&mut Tokens::new(&format!("({literal})")), &["c".to_owned()]);
         row.map(|mut row| row.remove("c"))
     }
@@ -243,7 +256,7 @@ mod tests {
             ("NOW(3)", None),
         ] {
             assert_eq!(
-                parse_value(literal).unwrap().as_deref(),
+                parse_single_value(literal).unwrap().as_deref(),
                 expected,
                 "{literal}"
             );
@@ -263,7 +276,7 @@ mod tests {
             "'a",
             "1) (2",
         ] {
-            assert!(parse_value(text).is_err(), "{text}");
+            assert!(parse_single_value(text).is_err(), "{text}");
         }
     }
 
@@ -295,7 +308,7 @@ mod tests {
         #[test]
         fn an_escaped_string_is_read_unchanged(text in r#"[a0nZ%_'"`\\(),; \n对]{0,30}"#) {
             let literal = format!("'{}'", text.replace('\\', r"\\").replace('\'', "''"));
-            assert_eq!(parse_value(&literal).unwrap(), Some(text));
+            assert_eq!(parse_single_value(&literal).unwrap(), Some(text));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Splits a statement of a MySQL dump into tokens. The statement contains no comments.
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Token {
+pub enum Token {
     /// A keyword, an unquoted name or a number, in lower case.
     Word(String),
     /// A name in backticks.
@@ -13,13 +13,13 @@ pub(crate) enum Token {
 
 /// An iterator over the tokens of a statement.
 #[derive(Clone)]
-pub(crate) struct Tokens<'a> {
+pub struct Tokens<'a> {
     statement: &'a str,
     rest: &'a str,
 }
 
 impl<'a> Tokens<'a> {
-    pub(crate) fn new(statement: &'a str) -> Self {
+    pub fn new(statement: &'a str) -> Self {
         Self {
             statement,
             rest: statement,
@@ -27,20 +27,25 @@ impl<'a> Tokens<'a> {
     }
 
     /// Returns the number of line breaks up to the end of the last token.
-    pub(crate) fn lines_read(&self) -> usize {
+    pub fn lines_read(&self) -> usize {
         let consumed = self.statement.len() - self.rest.len();
         self.statement[..consumed].matches('\n').count()
     }
 
     /// Consumes the next token if it is `symbol`.
-    pub(crate) fn accept_symbol(&mut self, symbol: char) -> bool {
+    pub fn accept_symbol(&mut self, symbol: char) -> bool {
         let rest = self.rest.trim_start().strip_prefix(symbol);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
     /// Consumes the next token if it is one of `words`.
-    pub(crate) fn accept_word(&mut self, words: &[&str]) -> bool {
+    pub fn accept_word(&mut self, words: &[&str]) -> bool {
+        // The next token may be a long string, which need not be decoded for this.
+        if !self.rest.trim_start().starts_with(char::is_alphabetic) {
+            return false;
+        }
+
         let mut lookahead = self.clone();
         let is_match =
             matches!(lookahead.next(), Some(Token::Word(word)) if words.contains(&&*word));
@@ -51,7 +56,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Consumes the next token if it is a string, and returns its value.
-    pub(crate) fn accept_string(&mut self) -> Option<String> {
+    pub fn accept_string(&mut self) -> Option<String> {
         let quote = ['\'', '"']
             .into_iter()
             .find(|quote| self.accept_symbol(*quote))?;

@@ -5,25 +5,53 @@
 
 use std::io::BufRead;
 
-use crate::ImportError;
-
 /// The start of a statement, which contains the name of its table.
 const HEAD_BYTES: usize = 256;
 /// A script is a `MEDIUMTEXT` of up to 16 MiB, and escapes can double it.
 const CHUNK_BYTES_MAX: usize = 33 << 20;
-/// Maximum size of a piece without its strings and indentation.
+/// Maximum size of a piece without its strings and indentation, if each word counts as one byte.
 const SYNTAX_BYTES_MAX: usize = 4_000;
+
+/// The reason why a dump cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum DumpError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("the file is UTF-16; save it as UTF-8")]
+    Utf16,
+    #[error("the file is compressed; unpack it first")]
+    Compressed,
+    /// The line number and the reason.
+    #[error("line {0}: {1}")]
+    Invalid(usize, String),
+}
 
 /// A statement, or a row of an `INSERT` with several rows. Comments are removed.
 #[derive(Debug, Default)]
-pub(crate) struct Chunk {
-    pub(crate) line: usize,
-    pub(crate) bytes: Vec<u8>,
+pub struct Chunk {
+    pub line: usize,
+    pub bytes: Vec<u8>,
     /// Whether the piece is a further row of the previous statement.
-    pub(crate) is_row: bool,
+    pub is_row: bool,
 }
 
-pub(crate) struct ChunkReader<R> {
+impl Chunk {
+    /// Returns the text.
+    ///
+    /// # Errors
+    /// The piece is not UTF-8.
+    pub fn text(&self) -> Result<&str, DumpError> {
+        str::from_utf8(&self.bytes).map_err(|error| {
+            let valid_prefix = &self.bytes[..error.valid_up_to()];
+            let line = self.line + valid_prefix.split(|byte| *byte == b'\n').count() - 1;
+            let reason = "the file is not UTF-8; convert it, or dump the database again with \
+                          --default-character-set=utf8mb4";
+            DumpError::Invalid(line, reason.to_owned())
+        })
+    }
+}
+
+pub struct ChunkReader<R> {
     input: R,
     line: usize,
     /// The caller's decision about the current statement, once it is made.
@@ -34,13 +62,13 @@ pub(crate) struct ChunkReader<R> {
 }
 
 impl<R: BufRead> ChunkReader<R> {
-    pub(crate) fn new(mut input: R) -> Result<Self, ImportError> {
+    pub fn new(mut input: R) -> Result<Self, DumpError> {
         match input.fill_buf()? {
             [0xef, 0xbb, 0xbf, ..] => input.consume(3),
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..] => {
-                return Err(ImportError::Utf16);
+                return Err(DumpError::Utf16);
             }
-            [0x1f, 0x8b, ..] | [b'P', b'K', 3, 4, ..] => return Err(ImportError::Compressed),
+            [0x1f, 0x8b, ..] | [b'P', b'K', 3, 4, ..] => return Err(DumpError::Compressed),
             _ => {}
         }
 
@@ -53,24 +81,24 @@ impl<R: BufRead> ChunkReader<R> {
         })
     }
 
-    fn peek(&mut self) -> Result<Option<u8>, ImportError> {
+    fn peek(&mut self) -> Result<Option<u8>, DumpError> {
         Ok(self.input.fill_buf()?.first().copied())
     }
 
-    fn read_byte(&mut self) -> Result<Option<u8>, ImportError> {
+    fn read_byte(&mut self) -> Result<Option<u8>, DumpError> {
         let byte = self.peek()?;
         self.input.consume(usize::from(byte.is_some()));
         self.line += usize::from(byte == Some(b'\n'));
         Ok(byte)
     }
 
-    fn skip_line_comment(&mut self) -> Result<(), ImportError> {
+    fn skip_line_comment(&mut self) -> Result<(), DumpError> {
         let mut start = Vec::new();
         while let Some(byte) = self.read_byte()?.filter(|byte| *byte != b'\n') {
             start.extend((start.len() < HEAD_BYTES).then_some(byte));
         }
         let start = String::from_utf8_lossy(&start);
-        if start.contains(" dump 1") && start.contains("Distrib") {
+        if start.contains(" dump 1") && (start.contains("Distrib") || start.contains("-MariaDB,")) {
             self.awaits_footer = true;
         } else if start.contains("Dump completed") {
             self.awaits_footer = false;
@@ -78,7 +106,7 @@ impl<R: BufRead> ChunkReader<R> {
         Ok(())
     }
 
-    fn skip_block_comment(&mut self) -> Result<(), ImportError> {
+    fn skip_block_comment(&mut self) -> Result<(), DumpError> {
         let line = self.line;
         self.read_byte()?;
         while let Some(byte) = self.read_byte()? {
@@ -95,25 +123,40 @@ impl<R: BufRead> ChunkReader<R> {
         quote: u8,
         out: &mut Vec<u8>,
         bytes_max: usize,
-    ) -> Result<(), ImportError> {
+    ) -> Result<(), DumpError> {
         let line = self.line;
         let mut is_escaped = false;
-        while let Some(byte) = self.read_byte()? {
-            out.extend((out.len() <= bytes_max).then_some(byte));
-            if byte == quote && !is_escaped {
+        loop {
+            let buffer = self.input.fill_buf()?;
+            if buffer.is_empty() {
+                return Err(truncated_error(line, "this quoted string"));
+            }
+
+            let mut length = 0;
+            let mut is_closed = false;
+            while length < buffer.len() && !is_closed {
+                let byte = buffer[length];
+                length += 1;
+                self.line += usize::from(byte == b'\n');
+                is_closed = byte == quote && !is_escaped;
+                is_escaped = byte == b'\\' && quote != b'`' && !is_escaped;
+            }
+
+            let free_bytes = (bytes_max + 1).saturating_sub(out.len());
+            out.extend_from_slice(&buffer[..length.min(free_bytes)]);
+            self.input.consume(length);
+            if is_closed {
                 return Ok(());
             }
-            is_escaped = byte == b'\\' && quote != b'`' && !is_escaped;
         }
-        Err(truncated_error(line, "this quoted string"))
     }
 
     /// Returns the next piece. `is_wanted` receives the start of each statement, and the piece is
     /// complete only if it returns true.
-    pub(crate) fn next_chunk(
+    pub fn next_chunk(
         &mut self,
         is_wanted: impl Fn(&[u8]) -> bool,
-    ) -> Result<Option<Chunk>, ImportError> {
+    ) -> Result<Option<Chunk>, DumpError> {
         let mut chunk = Chunk {
             is_row: std::mem::take(&mut self.is_in_rows),
             ..Chunk::default()
@@ -130,7 +173,15 @@ impl<R: BufRead> ChunkReader<R> {
             // INSERT.
             let byte = match (byte, self.peek()?) {
                 (b'#', _) | (b'-', Some(b'-')) => self.skip_line_comment().map(|()| b'\n')?,
-                (b'/', Some(b'*')) => self.skip_block_comment().map(|()| b' ')?,
+                (b'/', Some(b'*')) => {
+                    self.skip_block_comment()?;
+                    // Errors count the line breaks in the piece.
+                    if !chunk.bytes.is_empty() && self.is_wanted != Some(false) {
+                        let line_breaks = (self.line - line).min(SYNTAX_BYTES_MAX);
+                        chunk.bytes.extend(std::iter::repeat_n(b'\n', line_breaks));
+                    }
+                    b' '
+                }
                 (b';', _) if chunk.bytes.is_empty() && !chunk.is_row => continue,
                 (b';', _) => return Ok(Some(chunk)),
                 (b',', _) if depth == 0 && (chunk.is_row || is_insert(&chunk.bytes)) => {
@@ -156,8 +207,11 @@ impl<R: BufRead> ChunkReader<R> {
                 _ => CHUNK_BYTES_MAX,
             };
             if chunk.bytes.len() <= bytes_max && !is_repeated_blank {
+                // A hexadecimal literal is one word, and can be as long as a string.
+                let continues_word = byte.is_ascii_alphanumeric()
+                    && chunk.bytes.last().is_some_and(u8::is_ascii_alphanumeric);
                 chunk.bytes.push(byte);
-                syntax_bytes += 1;
+                syntax_bytes += usize::from(!continues_word);
             }
 
             match byte {
@@ -176,19 +230,22 @@ impl<R: BufRead> ChunkReader<R> {
                     .get_or_insert_with(|| is_wanted(&chunk.bytes))
                 && is_too_long
             {
-                let reason = "this statement or row is too long for a table of XXL-JOB";
-                return Err(ImportError::Dump(chunk.line, reason.to_owned()));
+                let reason = "this statement or row is too long";
+                return Err(DumpError::Invalid(chunk.line, reason.to_owned()));
             }
         }
 
-        // The file has ended, which must not happen inside a wanted statement.
-        if chunk.is_row || !chunk.bytes.is_empty() && is_wanted(&chunk.bytes) {
+        // The file has ended, which must not happen inside an INSERT or a wanted statement.
+        if chunk.is_row
+            || is_insert(&chunk.bytes)
+            || !chunk.bytes.is_empty() && is_wanted(&chunk.bytes)
+        {
             return Err(truncated_error(self.line, "a statement"));
         }
         if self.awaits_footer {
             let reason =
                 "the file is truncated: mysqldump's last line \"Dump completed\" is missing";
-            return Err(ImportError::Dump(self.line, reason.to_owned()));
+            return Err(DumpError::Invalid(self.line, reason.to_owned()));
         }
         Ok(None)
     }
@@ -199,8 +256,8 @@ fn is_insert(statement: &[u8]) -> bool {
     start.eq_ignore_ascii_case(b"insert") || start.eq_ignore_ascii_case(b"replac")
 }
 
-fn truncated_error(line: usize, location: &str) -> ImportError {
-    ImportError::Dump(
+fn truncated_error(line: usize, location: &str) -> DumpError {
+    DumpError::Invalid(
         line,
         format!("the file ends inside {location}; it may be truncated"),
     )
