@@ -17,8 +17,10 @@
 {#if edit.conflict}
   {@const { kind, before, after, overlaps } = edit.conflict}
   {@const continuation = { changed: overlaps ? m.keepMine : m.merge, created: m.replaceExisting, deleted: m.createAgain }[kind]}
-  <section class="stack conflict" aria-label={m.conflict} {@attach (section) => section.scrollIntoView({ block: "nearest" })}>
-    <Notice tone="warn"><strong>{conflictTitles[kind]}</strong> {conflictHints[kind === "changed" && overlaps ? "overlapping" : kind]}</Notice>
+  <section class="stack conflict" aria-label={m.conflict}>
+    <div role="alert">
+      <Notice tone="warn"><strong>{conflictTitles[kind]}</strong> {conflictHints[kind === "changed" && overlaps ? "overlapping" : kind]}</Notice>
+    </div>
     {#if before !== after}<Diff {before} {after} beforeLabel={m.whenOpened} afterLabel={m.storedNow} />
     {:else if kind === "changed"}<p class="muted">{m.hiddenChange}</p>{/if}
     <div class="row">

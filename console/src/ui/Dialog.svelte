@@ -74,6 +74,8 @@
       ondone?.(result);
     } catch (thrown) {
       error = thrown;
+      // The conflict is at the top of a form that may be longer than the dialog.
+      if (props.edit?.conflict) element?.querySelector(".body")?.scrollTo(0, 0);
     } finally {
       isBusy = false;
       refresh();
