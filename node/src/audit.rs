@@ -44,8 +44,8 @@ const READ_ONLY_POST_ROUTES: [&str; 5] = [
     "/quota/v1/replay",
     "/saga/v1/check",
 ];
-/// Request parameters that identify the changed object. Only these are recorded.
-const RECORDED_PARAMETERS: [&str; 26] = [
+/// Request parameters that identify the change and its object. Only these are recorded.
+const RECORDED_PARAMETERS: [&str; 29] = [
     "namespaceId",
     "tenant",
     "groupName",
@@ -72,6 +72,9 @@ const RECORDED_PARAMETERS: [&str; 26] = [
     "ids[]",
     "jobGroup",
     "appname",
+    "import",
+    "clone",
+    "beta",
 ];
 
 /// Handle to the audit log for one listening port. Cheap to clone.
@@ -200,6 +203,7 @@ impl Audit {
             changes: entries_found.into(),
             more: total > query.end(),
             total: Some(total),
+            warnings: Vec::new(),
         }
     }
 }
@@ -402,6 +406,7 @@ impl Audit {
             method: method.to_owned(),
             what: what.to_owned(),
             outcome: outcome.as_u16(),
+            ..AuditEntry::default()
         }
     }
 }
@@ -436,7 +441,7 @@ pub(crate) fn is_admin_change(method: &Method, path: &str) -> bool {
 }
 
 /// Returns whether any role audits this request to a client port.
-fn is_audited_client_change(method: &Method, path: &str) -> bool {
+pub(crate) fn is_audited_client_change(method: &Method, path: &str) -> bool {
     crate::ROLES
         .iter()
         .any(|role| (role.is_audited)(method, path))

@@ -200,7 +200,7 @@ async fn warn_without_users(users: Authenticator) {
     let users = users.store().await.users();
     if !users.all().values().any(|user| user.role().is_some()) {
         tracing::warn!(
-            "no user can log in at console.listen yet; run: diwan user add NAME --role admin"
+            "no user can log in at console.listen yet; run: diwan user put NAME --role admin"
         );
     }
 }
@@ -299,6 +299,7 @@ fn describe_caller(caller: &Principal) -> Identity {
         name: caller.name().map(str::to_owned),
         role: caller.role().map(|role| role.name().to_owned()),
         namespaces: (!namespaces.is_empty()).then_some(namespaces),
+        rights: caller.rights(),
     }
 }
 
@@ -335,14 +336,14 @@ async fn log_in(users: &Authenticator, remote: SocketAddr, request: Request) -> 
         field.map_or("", |(_, value)| value.as_str())
     };
     let name = field_value("name");
-    let has_role = |token: &str| {
+    let has_any_right = |token: &str| {
         users
             .authenticate(token)
-            .is_ok_and(|user| user.role().is_some())
+            .is_ok_and(|user| user.has_any_right())
     };
 
     match users.log_in(name, field_value("password")).await {
-        Ok(token) if has_role(&token) => {
+        Ok(token) if has_any_right(&token) => {
             tracing::info!(name, %remote, "console login succeeded");
             redirect_with_cookie(&token, TOKEN_SECONDS, "/")
         }

@@ -2,42 +2,54 @@
 
 use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
 use diwan_core_http::client::{Origin, UrlError};
+use diwan_core_net::TlsError;
 use tokio::net::{TcpStream, lookup_host};
 
 use crate::Error;
+use crate::login::Login;
 
 /// The reason why an address is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum AddressError {
     #[error(transparent)]
     Url(#[from] UrlError),
-    #[error("expected HOST, HOST:PORT or http://HOST:PORT")]
+    #[error("expected HOST, HOST:PORT, http://HOST:PORT or https://HOST:PORT")]
     Syntax,
     #[error(
-        "the admin API is plain HTTP on the node's loopback interface; use http://, through an \
-         SSH tunnel if the node is on another host"
+        "https:// is the console's port, which needs a login: set DIWAN_USER and DIWAN_PASSWORD. \
+         The admin API on the node's loopback interface is plain http://"
     )]
-    Tls,
+    NoCredentials,
+    #[error("DIWAN_CA_FILE: {0}")]
+    Authority(TlsError),
 }
 
 /// The host and port of an admin API.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address(String);
+#[derive(Clone, Debug)]
+pub struct Address {
+    authority: String,
+    /// The login for a console's port, or `None` for the loopback port.
+    pub(crate) login: Option<Arc<Login>>,
+}
 
 impl Address {
     /// Parses `HOST`, `HOST:PORT` or a URL such as the one in the node's start banner.
+    ///
+    /// An `https://` URL is a console's port. Its login is read from the variables `DIWAN_USER`,
+    /// `DIWAN_PASSWORD` and, for a private certificate authority, `DIWAN_CA_FILE`.
     pub fn parse(text: &str, default_port: u16) -> Result<Self, AddressError> {
+        let loopback_port = |authority| Self {
+            authority,
+            login: None,
+        };
         if let Ok(ip) = text.parse::<Ipv6Addr>() {
-            return Ok(Self(format!("[{ip}]:{default_port}")));
+            return Ok(loopback_port(format!("[{ip}]:{default_port}")));
         }
 
         let (origin, path) = Origin::parse(text)?;
-        if origin.is_tls() {
-            return Err(AddressError::Tls);
-        }
-
         let authority = text.split_once("://").map_or(text, |(_, rest)| rest);
         let authority = authority.split(['/', '#']).next().unwrap_or_default();
         let after_host = authority
@@ -52,8 +64,12 @@ impl Address {
                 Err(AddressError::Syntax)
             }
             Some(Err(_)) => Err(AddressError::Syntax),
-            Some(Ok(_)) => Ok(Self(authority.to_owned())),
-            None => Ok(Self(format!("{authority}:{default_port}"))),
+            _ if origin.is_tls() => Ok(Self {
+                authority: origin.address().to_owned(),
+                login: Some(Arc::new(Login::from_environment(origin)?)),
+            }),
+            Some(Ok(_)) => Ok(loopback_port(authority.to_owned())),
+            None => Ok(loopback_port(format!("{authority}:{default_port}"))),
         }
     }
 
@@ -62,7 +78,7 @@ impl Address {
     /// The node rejects a `Host` header with an unknown name, as a defence against DNS rebinding.
     /// The name is therefore resolved here, and the request names the IP address.
     pub(crate) async fn resolve(&self) -> Result<Origin, Error> {
-        let addresses = lookup_host(&self.0).await;
+        let addresses = lookup_host(&self.authority).await;
         let addresses: Vec<SocketAddr> = addresses
             .map_err(|error| self.unreachable_error(error))?
             .collect();
@@ -86,7 +102,7 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.authority)
     }
 }
 
@@ -110,7 +126,7 @@ mod tests {
 
         for text in [
             "",
-            "https://localhost",
+            "https://localhost/raft",
             "ftp://x",
             "x:99999",
             "x:",

@@ -4,14 +4,16 @@
 
 mod address;
 pub mod config;
+mod login;
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_core_http::client::{Client, Limits};
+use diwan_core_http::client::{Client, Limits, Origin};
 use diwan_core_http::{Method, Response};
 use diwan_wire_admin::{ApiError, STALE_HEADER};
+use http::request::Builder;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::Value;
@@ -37,6 +39,10 @@ pub enum Error {
     Rejected(Address, ApiError),
     #[error("invalid response from the admin API at {0}: {1}")]
     InvalidResponse(Address, String),
+    #[error(
+        "{0}: cannot log in as {1}: the password is wrong, or the user has no role and no grant"
+    )]
+    Login(Address, String),
     #[error("cannot write the response: {0}")]
     Output(std::io::Error),
 }
@@ -103,14 +109,25 @@ impl Request {
         Self { body, ..self }
     }
 
+    /// Returns the client, the server and the head of the request, with a token if `to` has a login.
+    async fn prepare(&self, to: &Address) -> Result<(Client, Origin, Builder), Error> {
+        let head = Builder::new().method(&self.method).uri(&self.path);
+        let Some(login) = &to.login else {
+            return Ok((Client::default(), to.resolve().await?, head));
+        };
+
+        let authorization = format!("Bearer {}", login.token(to).await?);
+        let head = head.header("authorization", authorization);
+        Ok((login.client.clone(), login.origin.clone(), head))
+    }
+
     /// Sends the request and returns the response, whatever its status is.
     pub async fn send(self, to: &Address, timeout: Duration) -> Result<Response<Bytes>, Error> {
-        let head = diwan_core_http::Request::builder().method(self.method);
+        let (client, origin, head) = self.prepare(to).await?;
         // An operator may list everything that a node stores, so the size is not limited.
         let limits = Limits::new(timeout, usize::MAX);
-        let client = Client::default();
-        let origin = to.resolve().await?;
-        let response = client.send(&origin, head.uri(self.path), self.body, limits);
+
+        let response = client.send(&origin, head, self.body, limits);
         response.await.map_err(|error| to.unreachable_error(error))
     }
 
@@ -136,10 +153,9 @@ impl Request {
         to: &Address,
         mut write: impl FnMut(Bytes) -> std::io::Result<()>,
     ) -> Result<(), Error> {
-        let head = diwan_core_http::Request::builder().method(self.method);
-        let client = Client::default();
-        let origin = to.resolve().await?;
-        let response = client.stream(&origin, head.uri(self.path), self.body).await;
+        let (client, origin, head) = self.prepare(to).await?;
+
+        let response = client.stream(&origin, head, self.body).await;
         let response = response.map_err(|error| to.unreachable_error(error))?;
 
         let status = response.status();

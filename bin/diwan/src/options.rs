@@ -8,7 +8,7 @@ use diwan_wire_admin::ListQuery;
 #[derive(Args)]
 #[command(next_display_order = 100)]
 pub(crate) struct Node {
-    /// Admin API of the node: HOST, HOST:PORT or a URL
+    /// Admin API of the node: HOST, HOST:PORT or a URL; https:// logs in with $DIWAN_USER and $DIWAN_PASSWORD
     #[arg(long, value_name = "ADDRESS", global = true)]
     #[arg(default_value = "127.0.0.1:8790", value_parser = parse_admin_address)]
     pub(crate) admin: Address,

@@ -79,6 +79,12 @@ export interface ApplicationRules {
 /** The clients that receive a gray release. */
 export type Audience = { percent: number } | { ips: string[] } | { label: { name: string; value: string } };
 
+/** A description of a request in English and in Chinese. */
+export interface AuditAction {
+  en: string;
+  zh: string;
+}
+
 export interface AuditEntry {
   /** Time of the change, in RFC 3339 format. */
   time: string;
@@ -89,6 +95,10 @@ export interface AuditEntry {
   what: string;
   /** The HTTP status of the response. */
   outcome: number;
+  /** The node that received the request. */
+  node?: string;
+  /** The request in words. It is missing for a request that no route serves. */
+  action?: AuditAction | null;
 }
 
 /** A page of the audit log: the newest matching changes in chronological order. `offset` counts */
@@ -96,6 +106,8 @@ export interface AuditLog {
   changes: AuditEntry[];
   more: boolean;
   total: number | null;
+  /** The nodes whose changes are missing, each with the reason. */
+  warnings?: string[];
 }
 
 /** Block strategy: the behaviour of an executor that is already running the job. */
@@ -668,6 +680,8 @@ export interface Identity {
   namespaces?: string[] | null;
   /** Whether the user has a password that `POST /password` can change. */
   has_password: boolean;
+  /** The user's rights in addition to the role. */
+  rights?: UserRight[];
 }
 
 /** A key of `prometheus.yml` that has no effect. */
@@ -1010,6 +1024,10 @@ export interface Namespace {
   description: string;
   /** The number of items that the caller may read. */
   configs: number;
+  /** Whether each change needs a second user's approval. */
+  protected: boolean;
+  /** The value for `expected_version`. It is 0 for a namespace without a name or description. */
+  version: number;
 }
 
 export interface NamespaceLimits {
@@ -1264,6 +1282,40 @@ export interface PrometheusFileText {
   text: string;
 }
 
+export interface Proposal {
+  id: number;
+  /** The configuration, as `NAMESPACE/GROUP/DATA_ID`. */
+  name: string;
+  /** The change: `publish`, `remove`, `rollback`, `rollout`, `promote` or `halt`. */
+  action: string;
+  author: string;
+  at_ms: number;
+  state: ProposalState;
+  decided_by: string | null;
+  decided_ms: number | null;
+  /** The effects of an approval. Only a pending proposal that is read alone has them. */
+  differences: ProposedDifference[];
+}
+
+export type ProposalState = "pending" | "approved" | "rejected" | "outdated";
+
+/** The effect of a proposal on the live release or on one gray release. */
+export interface ProposedDifference {
+  /** The name of the gray release. Null for the live release. */
+  gray: string | null;
+  /** Null if the release does not exist yet. */
+  before: ProposedValue | null;
+  /** Null if the release is deleted. */
+  after: ProposedValue | null;
+}
+
+export interface ProposedValue {
+  content: string;
+  about: ReleaseMetadata;
+  /** The clients of a gray release. */
+  audience: Audience | null;
+}
+
 export interface ProxyHost {
   cluster: string;
   address: string;
@@ -1502,7 +1554,7 @@ export interface RaftSnapshot {
 }
 
 /** The specific cause of an error, from which a client can build a message in the user's language. */
-export type Reason = "syntax_error" | "edit_conflict" | "already_exists" | "object_not_found" | "invalid_name" | "missing_field" | "invalid_field" | "invalid_cron" | "unknown_time_zone" | "never_due" | "job_cycle" | "run_finished" | "invalid_rule" | "flow_id_in_use" | "invalid_query" | "namespace_not_empty" | "no_instance" | "call_failed" | "weak_password" | "wrong_password" | "last_admin";
+export type Reason = "syntax_error" | "edit_conflict" | "already_exists" | "object_not_found" | "invalid_name" | "missing_field" | "invalid_field" | "invalid_cron" | "unknown_time_zone" | "never_due" | "job_cycle" | "run_finished" | "invalid_rule" | "flow_id_in_use" | "invalid_query" | "namespace_not_empty" | "no_instance" | "call_failed" | "weak_password" | "wrong_password" | "last_admin" | "approval_required" | "own_proposal";
 
 export interface ReceivedRequests {
   requests: number;
@@ -2431,6 +2483,8 @@ export interface TransferReport {
   entries: TransferEntry[];
   /** The number of published items. */
   written: number;
+  /** The number of items that were proposed instead. */
+  proposed: number;
   /** Whether an invalid entry, or a conflict under the policy `abort`, stops the transfer. */
   aborted: boolean;
   /** The files of the archive that are not configurations. */
@@ -2456,11 +2510,15 @@ export interface User {
   grants: Grant[];
   /** The namespaces to which a viewer is limited. Empty if there is no limit. */
   namespaces: string[];
+  /** The value for `expected_version`. It changes with the password, the role and the limit. */
+  version: number;
 }
 
-/** A grant with the name of its user. */
+/** A grant with the name of its holder. */
 export interface UserGrant {
   user: string;
+  /** Whether `user` names a single sign-on group. */
+  sso_group: boolean;
   namespace: string;
   group: string;
   writes: boolean;
@@ -2474,6 +2532,17 @@ export interface UserList {
   /** The Apollo applications that must sign their requests. */
   access_keys: string[];
   message_keys: MessageKey[];
+}
+
+/** A grant, or a permission of a Nacos role. In each pattern, `*` matches any text. */
+export interface UserRight {
+  /** A pattern for namespaces, or `@jobs`, `@rules`, `@topics` or `@groups`. */
+  namespace: string;
+  /** A pattern for groups, applications or topics. */
+  group: string;
+  /** A pattern for `config/DATA_ID` and `naming/SERVICE`. */
+  item: string;
+  writes: boolean;
 }
 
 export type UserRole = "viewer" | "operator" | "admin";

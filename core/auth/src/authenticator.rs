@@ -18,6 +18,26 @@ use crate::{AuthError, Principal, Role, UserChange, Users, random_bytes, random_
 const CACHED_CREDENTIALS_MAX: usize = 10_000;
 /// Maximum length of a name from an identity provider. It keeps a token below its size limit.
 const EXTERNAL_NAME_BYTES_MAX: usize = 256;
+/// Maximum number of one user's single sign-on groups that have grants, for the same reason.
+const EXTERNAL_GROUPS_MAX: usize = 30;
+
+/// A user whom an identity provider has authenticated.
+#[derive(Clone, Copy, Debug)]
+pub struct ExternalUser<'a> {
+    /// The name in the audit log.
+    pub name: &'a str,
+    /// The role that the node's settings give to one of the groups.
+    pub role: Option<Role>,
+    /// The user's groups at the provider.
+    pub groups: &'a [&'a str],
+}
+
+impl ExternalUser<'_> {
+    pub(crate) fn groups_with_grants(&self, users: &Users) -> impl Iterator<Item = &str> {
+        let groups = self.groups.iter().copied();
+        groups.filter(|group| users.sso_groups().contains_key(*group))
+    }
+}
 
 /// A future that a trait object returns.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -131,11 +151,17 @@ impl Authenticator {
         Ok(token::issue_scoped(&users, &holder, scope))
     }
 
-    /// Returns a token for a user whom an identity provider has authenticated.
+    /// Returns a token for a user whom an identity provider has authenticated, or `None` if the
+    /// user has neither a role nor a group with a grant.
     ///
     /// # Errors
-    /// The name is invalid, the cluster has no leader, or not all nodes are upgraded.
-    pub async fn external_session(&self, name: &str, role: Role) -> Result<String, StoreError> {
+    /// The name is invalid, too many of the groups have grants, the cluster has no leader, or not
+    /// all nodes are upgraded.
+    pub async fn external_session(
+        &self,
+        user: ExternalUser<'_>,
+    ) -> Result<Option<String>, StoreError> {
+        let name = user.name;
         if name.is_empty()
             || name.len() > EXTERNAL_NAME_BYTES_MAX
             || name.contains(char::is_control)
@@ -149,16 +175,22 @@ impl Authenticator {
             .attached_store()
             .map_err(|error| StoreError(error.to_string()))?;
         let users = store.users();
+        let group_count = user.groups_with_grants(&users).count();
+        if group_count == 0 && user.role.is_none() {
+            return Ok(None);
+        }
+        if group_count > EXTERNAL_GROUPS_MAX {
+            return Err(StoreError(format!(
+                "{name} is in {group_count} groups with grants; the limit is {EXTERNAL_GROUPS_MAX}"
+            )));
+        }
+
         if users.secret.is_empty() || !users.is_upgraded() {
             store.change(UserChange::Secret(random_token())).await?;
         }
 
-        Ok(token::issue_external(
-            &store.users(),
-            name,
-            role,
-            unix_seconds(),
-        ))
+        let token = token::issue_external(&store.users(), &user, unix_seconds());
+        Ok(Some(token))
     }
 
     /// Revokes a token on all nodes. A token that is already invalid is ignored.

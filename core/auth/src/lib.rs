@@ -25,6 +25,8 @@ mod authenticator;
 #[cfg(feature = "users")]
 mod error;
 #[cfg(feature = "users")]
+mod grant;
+#[cfg(feature = "users")]
 mod login;
 #[cfg(feature = "users")]
 mod named_roles;
@@ -45,15 +47,16 @@ mod users;
 
 #[cfg(feature = "users")]
 pub use {
-    authenticator::{Authenticator, BoxFuture, StoreError, UserStore},
+    authenticator::{Authenticator, BoxFuture, ExternalUser, StoreError, UserStore},
     error::{AuthError, rejected_logins, rejected_tokens},
+    grant::Grant,
     login::{ErrorResponder, Login, PasswordFile, json_rejection},
     named_roles::{InvalidPermission, NamedRole, Permission, matches_wildcard},
     password::{hash_password, is_bcrypt_hash, verify_password},
     principal::{Denied, ItemKind, Items, Principal, Readable, Resource, Scope, Writable},
-    queue_key::{InvalidRight, QueueKey, Right},
+    queue_key::{InvalidRight, QueueKey, Right, USER_RIGHT_PREFIX},
     registry_keys::{KeyFileError, RegistryKeys},
     shared_token::{SHARED_TOKEN_BYTES, check_shared_token},
     token::TOKEN_SECONDS,
-    users::{Grant, Role, User, UserChange, UserError, Users},
+    users::{Role, User, UserChange, UserError, Users},
 };

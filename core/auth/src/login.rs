@@ -12,6 +12,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use diwan_wire_admin::routes::Access;
 use diwan_wire_admin::{ApiError, ErrorCode};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -162,12 +163,12 @@ impl Login {
         }
     }
 
-    /// Passes a request to `next` if its caller has `role`, and rejects it otherwise.
+    /// Passes a request to `next` if its caller has `access`, and rejects it otherwise.
     ///
     /// The caller's [`Principal`] is added to the request, and to the response for the audit log.
     pub async fn admit(
         &self,
-        role: Role,
+        access: Access,
         reject: ErrorResponder,
         mut request: Request,
         next: Next,
@@ -188,7 +189,7 @@ impl Login {
         };
 
         request.extensions_mut().insert(principal.clone());
-        let mut response = match principal.require(role) {
+        let mut response = match principal.require_access(access) {
             Ok(()) => next.run(request).await,
             Err(denied) => reject(StatusCode::FORBIDDEN, &denied.to_string()),
         };
@@ -209,7 +210,7 @@ impl Login {
         let login = self.clone();
         router.route_layer(from_fn(move |request: Request, next: Next| {
             let login = login.clone();
-            async move { login.admit(role, reject, request, next).await }
+            async move { login.admit(role.into(), reject, request, next).await }
         }))
     }
 
@@ -219,8 +220,22 @@ impl Login {
         router.layer(from_fn(move |request: Request, next: Next| {
             let login = login.clone();
             let role = Role::for_method(request.method());
-            async move { login.admit(role, json_rejection, request, next).await }
+            async move {
+                login
+                    .admit(role.into(), json_rejection, request, next)
+                    .await
+            }
         }))
+    }
+}
+
+impl From<Role> for Access {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Viewer => Self::Viewer,
+            Role::Operator => Self::Operator,
+            Role::Admin => Self::Admin,
+        }
     }
 }
 

@@ -48,7 +48,7 @@ impl Permission {
     ///
     /// Nacos matches the resource as one string. Matching each part separately prevents a name with
     /// a colon from gaining the permissions of another namespace.
-    fn patterns(&self) -> Result<[&str; 3], InvalidPermission> {
+    pub(crate) fn patterns(&self) -> Result<[&str; 3], InvalidPermission> {
         let [namespace, group, item] = match self.resource.splitn(3, ':').collect::<Vec<_>>()[..] {
             [namespace, group, item] => [namespace, group, item],
             // In Nacos, a final `*` also covers the remaining parts.
@@ -80,11 +80,15 @@ impl Permission {
         self.patterns().map(drop)
     }
 
+    pub(crate) fn allows_writes(&self) -> bool {
+        self.action.contains('w')
+    }
+
     pub(crate) fn allows(&self, items: Items<'_>, writes: bool) -> bool {
         let Ok([namespace, group, item]) = self.patterns() else {
             return false;
         };
-        (!writes || self.action.contains('w'))
+        (!writes || self.allows_writes())
             && matches_wildcard(items.namespace, namespace)
             && matches_wildcard(items.group, group)
             && matches_wildcard(&format!("{}/{}", items.kind.name(), items.name), item)

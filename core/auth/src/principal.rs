@@ -5,14 +5,15 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use diwan_wire_admin::node::UserRight;
+use diwan_wire_admin::routes::{Access, GrantKind};
+
+use crate::grant::{CONSUMER_GROUPS_NAMESPACE, JOBS_NAMESPACE, RULES_NAMESPACE, TOPICS_NAMESPACE};
 use crate::users::ANY;
-use crate::{Grant, Role, User};
+use crate::{Grant, Role, User, matches_wildcard};
 
 /// Replaces the password hash in a principal.
 const HIDDEN_PASSWORD: &str = "hidden";
-/// The namespace of the grants for jobs. The group of such a grant is an application. No
-/// configuration can have this namespace, and the wildcard does not match it.
-const JOBS_NAMESPACE: &str = "@jobs";
 
 /// The kind of the items that a namespace contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,19 +72,46 @@ pub enum Scope<'a> {
     Items(Items<'a>),
     /// The jobs and runs of an application, or of all applications for `*`.
     Jobs(&'a str),
+    /// The traffic rules of an application, with its resources and processes.
+    Rules(&'a str),
+    /// A topic with its messages.
+    Topic(&'a str),
+    /// A consumer group with its offsets and dead letters.
+    ConsumerGroup(&'a str),
     /// Users and keys. Only an administrator may read or change them.
     Users,
 }
 
-impl fmt::Display for Scope<'_> {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (namespace, group) = match *self {
-            Self::Items(items) if items.namespace.is_empty() => ("public", items.group),
+impl<'a> Scope<'a> {
+    /// Returns the namespace and the group of a grant on this scope. No grant covers the users.
+    pub(crate) fn grant_name(self) -> Option<(&'a str, &'a str)> {
+        Some(match self {
             Self::Items(items) => (items.namespace, items.group),
             Self::Jobs(app) => (JOBS_NAMESPACE, app),
-            Self::Users => return out.write_str("users and keys"),
-        };
-        write!(out, "{namespace:.128}/{group:.128}")
+            Self::Rules(app) => (RULES_NAMESPACE, app),
+            Self::Topic(topic) => (TOPICS_NAMESPACE, topic),
+            Self::ConsumerGroup(group) => (CONSUMER_GROUPS_NAMESPACE, group),
+            Self::Users => return None,
+        })
+    }
+}
+
+impl fmt::Display for Scope<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.grant_name() {
+            Some((namespace, group)) => {
+                write!(out, "{:.128}/{group:.128}", displayed_namespace(namespace))
+            }
+            None => out.write_str("users and keys"),
+        }
+    }
+}
+
+fn displayed_namespace(namespace: &str) -> &str {
+    if namespace.is_empty() {
+        "public"
+    } else {
+        namespace
     }
 }
 
@@ -220,10 +248,93 @@ impl Principal {
             return Err(self.denial(format!("needs the role \"{}\" for this", role.name())));
         }
         if self.namespaces().next().is_some() {
-            let reason = "may read only the configurations and services of some namespaces";
+            let reason = "is limited to some namespaces, and has no grant for this";
             return Err(self.denial(reason.to_owned()));
         }
         Ok(())
+    }
+
+    /// Checks that the caller may use a route of the admin API. For the accesses that depend on
+    /// grants, the handler must still check each object.
+    ///
+    /// # Errors
+    /// The caller has neither the role nor a grant of the right kind.
+    pub fn require_access(&self, access: Access) -> Result<(), Denied> {
+        let has_role = self.role().is_some();
+
+        match access {
+            Access::AnyRight if self.has_any_right() => Ok(()),
+            Access::AnyRole if has_role => Ok(()),
+            Access::ReadSome(kind) | Access::Read(kind)
+                if self.has_grant(kind, false) || has_role && kind == GrantKind::Namespaces =>
+            {
+                Ok(())
+            }
+            Access::WriteSome(kind) | Access::Write(kind) if self.has_grant(kind, true) => Ok(()),
+            // The console's login serves the public routes before they get here.
+            Access::Public
+            | Access::Login
+            | Access::AnyRight
+            | Access::AnyRole
+            | Access::ReadSome(_)
+            | Access::Read(_)
+            | Access::Viewer => self.require(Role::Viewer),
+            Access::WriteSome(_) | Access::Write(_) | Access::Operator => {
+                self.require(Role::Operator)
+            }
+            Access::Admin => self.require(Role::Admin),
+        }
+    }
+
+    /// Returns whether the caller has a role, a grant or a permission of a Nacos role.
+    pub fn has_any_right(&self) -> bool {
+        self.role().is_some() || !self.rights().is_empty()
+    }
+
+    fn has_grant(&self, kind: GrantKind, writes: bool) -> bool {
+        self.0.as_deref().is_some_and(|(_, user)| {
+            let mut grants = user.grants.iter();
+            let mut permissions = user.permissions.iter();
+            grants.any(|grant| grant.kind() == kind && (grant.writes || !writes))
+                || kind == GrantKind::Namespaces
+                    && permissions.any(|permission| permission.allows_writes() || !writes)
+        })
+    }
+
+    /// Returns the caller's grants and the permissions of the caller's Nacos roles.
+    pub fn rights(&self) -> Vec<UserRight> {
+        let Some((_, user)) = self.0.as_deref() else {
+            return Vec::new();
+        };
+
+        let right = |[namespace, group, item]: [&str; 3], writes| UserRight {
+            namespace: displayed_namespace(namespace).to_owned(),
+            group: group.to_owned(),
+            item: item.to_owned(),
+            writes,
+        };
+        let grants = user.grants.iter();
+        let grants = grants.map(|grant| right([&grant.namespace, &grant.group, ANY], grant.writes));
+        let permissions = user.permissions.iter().filter_map(|permission| {
+            Some(right(
+                permission.patterns().ok()?,
+                permission.allows_writes(),
+            ))
+        });
+        grants.chain(permissions).collect()
+    }
+
+    /// Returns whether the caller may read some or all groups of a namespace.
+    pub fn may_read_part_of(&self, namespace: &str) -> bool {
+        let Some((_, user)) = self.0.as_deref() else {
+            return true;
+        };
+
+        let mut granted = user.grants.iter().map(|grant| &grant.namespace);
+        let mut patterns = user.permissions.iter().flat_map(|right| right.patterns());
+        self.may_read(&Items::all(ItemKind::Config, namespace))
+            || granted.any(|granted| granted == namespace || granted == ANY)
+            || patterns.any(|[pattern, ..]| matches_wildcard(namespace, pattern))
     }
 
     /// Returns true if the caller may read `resource`.
@@ -258,7 +369,11 @@ impl Principal {
             return true;
         };
 
-        let by_role = |namespace: &str| match user.role() {
+        let Some((namespace, _)) = scope.grant_name() else {
+            return user.role() == Some(Role::Admin);
+        };
+
+        let by_role = match user.role() {
             None => false,
             Some(Role::Viewer) => {
                 !writes && (user.namespaces.is_empty() || user.namespaces.contains(namespace))
@@ -266,27 +381,11 @@ impl Principal {
             Some(Role::Operator | Role::Admin) => true,
         };
 
-        let by_grant = |namespace: &str, group: &str| {
-            user.grants.iter().any(|grant| {
-                grant.namespace == namespace
-                    && (grant.group == ANY || grant.group == group)
-                    && (grant.writes || !writes)
-            })
-        };
-
-        match scope {
-            Scope::Users => user.role() == Some(Role::Admin),
-            Scope::Jobs(app) => by_role(JOBS_NAMESPACE) || by_grant(JOBS_NAMESPACE, app),
-            Scope::Items(items) => {
-                by_role(items.namespace)
-                    || user
-                        .permissions
-                        .iter()
-                        .any(|permission| permission.allows(items, writes))
-                    || by_grant(items.namespace, items.group)
-                    || by_grant(ANY, items.group)
-            }
-        }
+        let mut permissions = user.permissions.iter();
+        by_role
+            || user.grants.iter().any(|grant| grant.allows(scope, writes))
+            || matches!(scope, Scope::Items(items)
+                if permissions.any(|permission| permission.allows(items, writes)))
     }
 
     fn denial(&self, reason: String) -> Denied {

@@ -5,6 +5,9 @@ use std::fmt;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 
+/// Starts a right that stands for all rights of a user. [`crate::Users::queue_keys`] replaces it.
+pub const USER_RIGHT_PREFIX: &str = "user:";
+
 /// An operation on a topic or a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {

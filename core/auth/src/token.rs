@@ -5,14 +5,17 @@
 //! only the first two. The signature is the HMAC-SHA256 of the claims and the user's password hash,
 //! so a new password invalidates all tokens of the user.
 //!
+//! A user from an identity provider whose groups have grants gets a fifth line with the digests of
+//! those groups, and may have an empty role. The grants are looked up for each request.
+//!
 //! A scoped token has the name of one API in place of the role. It does not expire for that API,
 //! and is an ordinary token for all others.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::hmac;
+use ring::{digest, hmac};
 
-use crate::{AuthError, Role, User, UserChange, Users, random_bytes};
+use crate::{AuthError, ExternalUser, Role, User, UserChange, Users, random_bytes};
 
 /// The lifetime of a token. It equals Nacos' default, and Nacos' clients renew a token earlier.
 pub const TOKEN_SECONDS: u64 = 18_000;
@@ -76,10 +79,36 @@ pub(crate) fn issue_token(users: &Users, name: &str, password: &str, now: u64) -
 }
 
 /// Issues a token for a user whom an identity provider has authenticated.
-pub(crate) fn issue_external(users: &Users, name: &str, role: Role, now: u64) -> String {
+pub(crate) fn issue_external(users: &Users, user: &ExternalUser<'_>, now: u64) -> String {
     let expires = now + TOKEN_SECONDS;
-    let claims = format!("{expires}\n{name}\n{}\n{}", random_nonce(), role.name());
+    let role = user.role.map_or("", Role::name);
+    let mut claims = format!("{expires}\n{}\n{}\n{role}", user.name, random_nonce());
+
+    let digests = Vec::from_iter(user.groups_with_grants(users).map(digest_group_name));
+    if !digests.is_empty() {
+        claims = format!("{claims}\n{}", digests.join(" "));
+    }
     sign_claims(users, &claims, "")
+}
+
+/// Returns a short form of a group's name, so that long names fit into a token.
+fn digest_group_name(name: &str) -> String {
+    URL_SAFE_NO_PAD.encode(&digest::digest(&digest::SHA256, name.as_bytes()).as_ref()[..9])
+}
+
+/// Returns a user from an identity provider, with the current grants of the groups in `digests`.
+fn external_user(users: &Users, role: &str, digests: &str) -> User {
+    let mut roles = [Role::Viewer, Role::Operator, Role::Admin].into_iter();
+    let groups = users.sso_groups().iter().filter(|(name, _)| {
+        let group_digest = digest_group_name(name);
+        digests.split(' ').any(|digest| digest == group_digest)
+    });
+
+    User {
+        role: roles.find(|candidate| candidate.name() == role),
+        grants: groups.flat_map(|(_, grants)| grants).cloned().collect(),
+        ..User::default()
+    }
 }
 
 /// Issues a scoped token for the holder of another token.
@@ -159,13 +188,9 @@ fn signed_claims(users: &Users, token: &str) -> Option<Claims> {
             let scope = last.strip_prefix(SCOPE_PREFIX);
             (expires, name, users.user_with_permissions(name)?, scope)
         }
-        [expires, name, _, role] => {
-            let mut roles = [Role::Viewer, Role::Operator, Role::Admin].into_iter();
-            let user = User {
-                role: Some(roles.find(|candidate| candidate.name() == role)?),
-                ..User::default()
-            };
-            (expires, name, user, None)
+        [expires, name, _, role] => (expires, name, external_user(users, role, ""), None),
+        [expires, name, _, role, digests] => {
+            (expires, name, external_user(users, role, digests), None)
         }
         _ => return None,
     };
@@ -192,6 +217,49 @@ mod tests {
         let ann = json!({ "password": "hash", "is_admin": true, "grants": [] });
         let users = json!({ "secret": secret, "users": { "ann": ann }, "access_keys": {} });
         serde_json::from_value(users).unwrap()
+    }
+
+    fn user_with_role(name: &str, role: Role) -> ExternalUser<'_> {
+        ExternalUser {
+            name,
+            role: Some(role),
+            groups: &[],
+        }
+    }
+
+    #[test]
+    fn a_member_of_a_group_has_the_current_grants_of_that_group() {
+        let mut users = users_with_secret("ours");
+        let grant = |namespace: &str| crate::Grant {
+            namespace: namespace.to_owned(),
+            group: "*".to_owned(),
+            writes: true,
+        };
+        let add_grant = |users: &mut Users, name: &str, namespace| {
+            let change = UserChange::GrantToSsoGroup(name.to_owned(), grant(namespace));
+            users.apply(change, 0).unwrap();
+        };
+        add_grant(&mut users, "/teams/shop", "dev");
+        add_grant(&mut users, "/teams/bank", "prod");
+
+        let member = ExternalUser {
+            name: "oidc:bob",
+            role: None,
+            groups: &["/teams/shop", "everyone"],
+        };
+        let token = issue_external(&users, &member, 0);
+        let user = verify_token(&users, &token, 0).unwrap().user;
+        assert_eq!((user.role(), user.grants), (None, vec![grant("dev")]));
+
+        add_grant(&mut users, "/teams/shop", "test");
+        let revocation = UserChange::RevokeFromSsoGroup {
+            name: "/teams/shop".to_owned(),
+            namespace: "dev".to_owned(),
+            group: "*".to_owned(),
+        };
+        users.apply(revocation, 0).unwrap();
+        let user = verify_token(&users, &token, 0).unwrap().user;
+        assert_eq!(user.grants, [grant("test")]);
     }
 
     #[test]
@@ -230,7 +298,11 @@ mod tests {
         let guessed = users_with_secret("guessed");
         for (token, now, expected) in [
             (valid.clone(), TOKEN_SECONDS - 1, None),
-            (issue_external(&genuine, "sso", Role::Viewer, 0), 0, None),
+            (
+                issue_external(&genuine, &user_with_role("sso", Role::Viewer), 0),
+                0,
+                None,
+            ),
             (valid, TOKEN_SECONDS, Some(AuthError::ExpiredToken)),
             (revoked.clone(), 0, Some(AuthError::RevokedToken)),
             (format!("{revoked}="), 0, Some(AuthError::InvalidToken)),
@@ -240,7 +312,7 @@ mod tests {
                 Some(AuthError::InvalidToken),
             ),
             (
-                issue_external(&guessed, "ann", Role::Admin, 0),
+                issue_external(&guessed, &user_with_role("ann", Role::Admin), 0),
                 0,
                 Some(AuthError::InvalidToken),
             ),
@@ -327,7 +399,7 @@ mod tests {
     #[test]
     fn no_token_is_valid_before_the_cluster_has_a_key() {
         let empty = Users::default();
-        let token = issue_external(&empty, "ann", Role::Admin, 0);
+        let token = issue_external(&empty, &user_with_role("ann", Role::Admin), 0);
         assert_eq!(
             verify_token(&empty, &token, 0),
             Err(AuthError::InvalidToken)

@@ -4,23 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NamedRole, Permission};
+use crate::grant::remove_grant;
+use crate::{Grant, NamedRole, Permission, USER_RIGHT_PREFIX};
 
 /// Matches every namespace or every group in a grant.
 pub(crate) const ANY: &str = "*";
 /// Maximum number of revoked tokens that are stored for one user.
 const REVOKED_TOKENS_MAX: usize = 1_000;
-
-/// Permission to read, and optionally change, the configurations and services of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Grant {
-    /// The namespace. `*` matches all, and the empty string is `public`.
-    pub namespace: String,
-    /// The group. `*` matches all.
-    pub group: String,
-    /// Whether changes are allowed.
-    pub writes: bool,
-}
 
 /// A user's permissions in all systems of a cluster. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -71,9 +61,23 @@ impl User {
         self.is_admin.then_some(Role::Admin).or(self.role)
     }
 
-    fn remove_grant(&mut self, namespace: &str, group: &str) {
-        self.grants
-            .retain(|grant| grant.namespace != namespace || grant.group != group);
+    /// Returns a number that changes with the password, the role and the limit to namespaces. It
+    /// reveals nothing about the password, whose hash is salted.
+    pub fn version(&self) -> u64 {
+        diwan_wire_admin::content_version(&(&self.password, self.role(), &self.namespaces))
+    }
+
+    /// Returns the rights of an access key of the queue that correspond to the role and the grants.
+    fn queue_rights(&self) -> Vec<String> {
+        let by_role: &[&str] = match self.role() {
+            Some(Role::Operator | Role::Admin) => &["consume:*", "send:*", "group:*"],
+            Some(Role::Viewer) if self.namespaces.is_empty() => &["consume:*"],
+            _ => &[],
+        };
+        let by_role = by_role.iter().map(ToString::to_string);
+        by_role
+            .chain(self.grants.iter().flat_map(Grant::queue_rights))
+            .collect()
     }
 }
 
@@ -100,6 +104,9 @@ pub struct Users {
     revoked: BTreeMap<String, RevokedTokens>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     named_roles: BTreeMap<String, NamedRole>,
+    /// The grants of each single sign-on group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    sso_groups: BTreeMap<String, Vec<Grant>>,
     /// See [`Users::is_upgraded`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     upgraded: bool,
@@ -197,6 +204,17 @@ pub enum UserChange {
     Permit(String, Permission),
     /// Removes a permission from the [`NamedRole`] with this name.
     Forbid(String, Permission),
+    /// Gives the named single sign-on group a grant, or replaces the one for the same objects.
+    GrantToSsoGroup(String, Grant),
+    /// Removes a grant of a single sign-on group.
+    RevokeFromSsoGroup {
+        /// The name of the single sign-on group.
+        name: String,
+        /// The grant's namespace.
+        namespace: String,
+        /// The grant's group.
+        group: String,
+    },
 }
 
 impl UserChange {
@@ -212,6 +230,19 @@ impl UserChange {
             | Self::Permit(..)
             | Self::Forbid(..) => true,
             Self::Put { namespaces, .. } => namespaces.as_ref().is_some_and(|set| !set.is_empty()),
+            _ => false,
+        }
+    }
+
+    /// Returns true if this change needs nodes that support the grants of single sign-on groups,
+    /// and access keys with a user's rights.
+    pub fn needs_shared_grants(&self) -> bool {
+        match self {
+            Self::GrantToSsoGroup(..) | Self::RevokeFromSsoGroup { .. } => true,
+            Self::MessageKey { key: Some(key), .. } => {
+                let mut rights = key.split_whitespace().skip(1);
+                rights.any(|right| right.starts_with(USER_RIGHT_PREFIX))
+            }
             _ => false,
         }
     }
@@ -247,6 +278,24 @@ impl Users {
         &self.named_roles
     }
 
+    /// Returns the version of the user or the access key that a change sets. It is 0 if that does
+    /// not exist, and 1 for every access key.
+    pub fn version_of_subject(&self, change: &UserChange) -> u64 {
+        match change {
+            UserChange::Put { name, .. } => self.get(name).map_or(0, User::version),
+            UserChange::AccessKey { application, .. } => {
+                self.access_keys.contains_key(application).into()
+            }
+            UserChange::MessageKey { name, .. } => self.message_keys.contains_key(name).into(),
+            _ => 0,
+        }
+    }
+
+    /// Returns the grants of each single sign-on group.
+    pub fn sso_groups(&self) -> &BTreeMap<String, Vec<Grant>> {
+        &self.sso_groups
+    }
+
     /// Returns a user with the permissions of the user's named roles.
     pub(crate) fn user_with_permissions(&self, name: &str) -> Option<User> {
         let mut user = self.users.get(name)?.clone();
@@ -270,6 +319,23 @@ impl Users {
     /// Returns the access keys of the message queue. See [`UserChange::MessageKey`].
     pub fn message_keys(&self) -> &BTreeMap<String, String> {
         &self.message_keys
+    }
+
+    /// Returns the access keys of the message queue, with each `user:NAME` replaced by that user's
+    /// current rights. A key without any right is left out.
+    pub fn queue_keys(&self) -> Vec<(String, String)> {
+        let resolve_right = |right: &str| match right.strip_prefix(USER_RIGHT_PREFIX) {
+            Some(name) => self.get(name).map(User::queue_rights).unwrap_or_default(),
+            None => vec![right.to_owned()],
+        };
+
+        let keys = self.message_keys.iter().filter_map(|(name, definition)| {
+            let mut words = definition.split_whitespace();
+            let secret = words.next()?;
+            let rights = Vec::from_iter(words.flat_map(resolve_right)).join(" ");
+            (!rights.is_empty()).then(|| (name.clone(), format!("{secret} {rights}")))
+        });
+        keys.collect()
     }
 
     /// Returns true once every node supports revoked tokens, tokens with a nonce, named roles, and
@@ -326,13 +392,14 @@ impl Users {
                 }
             }
             UserChange::Remove(name) => {
-                // A later user with the same name must not inherit the roles.
+                // A later user with the same name must not inherit the roles or the keys.
                 self.change_roles(|_, role| _ = role.members.remove(&name));
+                self.detach_message_keys(&name);
                 self.users.remove(&name).ok_or(UnknownUser(name))?;
             }
             UserChange::Grant(name, grant) => {
                 let user = self.users.get_mut(&name).ok_or(UnknownUser(name))?;
-                user.remove_grant(&grant.namespace, &grant.group);
+                remove_grant(&mut user.grants, &grant.namespace, &grant.group);
                 user.grants.push(grant);
             }
             UserChange::Revoke {
@@ -341,7 +408,7 @@ impl Users {
                 group,
             } => {
                 let user = self.users.get_mut(&name).ok_or(UnknownUser(name))?;
-                user.remove_grant(&namespace, &group);
+                remove_grant(&mut user.grants, &namespace, &group);
             }
             UserChange::AccessKey {
                 application,
@@ -396,9 +463,31 @@ impl Users {
                     role.permissions.remove(&permission);
                 }
             }),
+            UserChange::GrantToSsoGroup(name, grant) => {
+                let grants = self.sso_groups.entry(name).or_default();
+                remove_grant(grants, &grant.namespace, &grant.group);
+                grants.push(grant);
+            }
+            UserChange::RevokeFromSsoGroup {
+                name,
+                namespace,
+                group,
+            } => {
+                remove_grant(self.sso_groups.entry(name).or_default(), &namespace, &group);
+                self.sso_groups.retain(|_, grants| !grants.is_empty());
+            }
         }
 
         Ok(())
+    }
+
+    /// Removes the right `user:NAME` from all access keys of the message queue.
+    fn detach_message_keys(&mut self, name: &str) {
+        let right = format!("{USER_RIGHT_PREFIX}{name}");
+        for definition in self.message_keys.values_mut() {
+            let words = definition.split(' ').filter(|word| *word != right);
+            *definition = Vec::from_iter(words).join(" ");
+        }
     }
 
     /// Applies `change` to each named role, and deletes the roles that are then empty.
@@ -491,6 +580,44 @@ mod tests {
         assert_eq!(put(Role::Viewer, Some(&[])), 0);
         assert_eq!(put(Role::Viewer, Some(&["dev"])), 1);
         assert_eq!(put(Role::Operator, None), 0);
+    }
+
+    #[test]
+    fn a_key_of_a_user_has_the_current_rights_of_that_user() {
+        let text = r#"{"secret":"s","access_keys":{},"message_keys":{"shop":"key user:ann"},
+            "users":{"ann":{"password":"h","is_admin":false,"grants":[]}}}"#;
+        let mut users: Users = serde_json::from_str(text).unwrap();
+        let ann = users.users["ann"].clone();
+        assert_eq!(users.queue_keys(), []);
+
+        for (namespace, group, writes) in [
+            ("@topics", "orders-*", true),
+            ("@topics", "stock", false),
+            ("@topics", "x admin", false),
+            ("@groups", "billing", true),
+            ("@groups", "audit", false),
+            ("*", "*", true),
+        ] {
+            let grant = Grant {
+                namespace: namespace.to_owned(),
+                group: group.to_owned(),
+                writes,
+            };
+            let change = UserChange::Grant("ann".to_owned(), grant);
+            users.apply(change, 0).unwrap();
+        }
+        let expected = "key consume:orders-* send:orders-* consume:stock group:billing";
+        assert_eq!(users.queue_keys()[0].1, expected);
+
+        // A later administrator with the same name does not revive the key.
+        let removal = UserChange::Remove("ann".to_owned());
+        users.apply(removal, 0).unwrap();
+        let successor = User {
+            is_admin: true,
+            ..ann
+        };
+        users.users.insert("ann".to_owned(), successor);
+        assert_eq!(users.queue_keys(), []);
     }
 
     #[test]

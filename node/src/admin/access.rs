@@ -1,15 +1,15 @@
-//! Role-based authorisation of requests to the admin API, according to the route table.
+//! Authorisation of requests to the admin API, according to the route table.
 
 use axum::Extension;
 use axum::extract::{Query, Request};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::Response;
-use diwan_core_auth::{Denied, Principal, Role, json_rejection};
+use diwan_core_auth::{Principal, Role, json_rejection};
 use diwan_wire_admin::routes::node::WATCH_PATHS;
-use diwan_wire_admin::routes::{self, Access, all_routes};
+use diwan_wire_admin::routes::{self, Access, all_routes, declared_access};
 
-/// Rejects a request to the admin API that its caller's role does not allow.
+/// Rejects a request to the admin API that neither its caller's role nor a grant allows.
 pub(crate) async fn authorize_request(
     Extension(caller): Extension<Principal>,
     request: Request,
@@ -19,7 +19,7 @@ pub(crate) async fn authorize_request(
     let uri = request.uri();
 
     // The query is not logged, because it can contain a secret.
-    if let Err(denied) = check_access(&caller, method, uri) {
+    if let Err(denied) = caller.require_access(required_access(method, uri)) {
         tracing::debug!(%method, path = uri.path(), user = caller.name(), %denied, "denied an admin request");
         return json_rejection(StatusCode::FORBIDDEN, &denied.to_string());
     }
@@ -28,51 +28,22 @@ pub(crate) async fn authorize_request(
     next.run(request).await
 }
 
-fn check_access(caller: &Principal, method: &Method, uri: &Uri) -> Result<(), Denied> {
-    match required_access(method, uri) {
-        Access::AnyRole | Access::NamespaceViewer if caller.role().is_some() => Ok(()),
-        // The console's login serves the public routes before they get here.
-        Access::Public
-        | Access::Login
-        | Access::AnyRole
-        | Access::NamespaceViewer
-        | Access::Viewer => caller.require(Role::Viewer),
-        Access::Operator => caller.require(Role::Operator),
-        Access::Admin => caller.require(Role::Admin),
-    }
-}
-
 fn required_access(method: &Method, uri: &Uri) -> Access {
     let path = uri.path();
-    let access = declared_access(method, path).unwrap_or_else(|| undeclared_access(method, path));
+    let access = declared_access(method.as_str(), path);
+    let access = access.unwrap_or_else(|| undeclared_access(method, path));
     if path != WATCH_PATHS.path {
         return access;
     }
 
     // Each watched path is authorised again. Checking here rejects the whole stream at once, but a
-    // viewer who is limited to namespaces gets an error only for the paths that they may not read.
+    // user who is limited to some objects gets an error only for the paths that they may not read.
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).unwrap_or_default();
     let watched = pairs.iter().filter_map(|(_, path)| path.parse().ok());
     watched
         .map(|uri| required_access(&Method::GET, &uri))
         .filter(|watched_access| *watched_access > Access::Viewer)
         .fold(access, Access::max)
-}
-
-/// Returns the access of the route that serves a request. If several routes match, the most
-/// restrictive one applies, so the result does not depend on the router's choice.
-fn declared_access(method: &Method, path: &str) -> Option<Access> {
-    let method = if method == Method::HEAD {
-        "GET"
-    } else {
-        method.as_str()
-    };
-
-    all_routes()
-        .filter(|route| route.method.as_str() == method && route.matches_path(path))
-        .map(|route| route.access)
-        .filter(|access| *access > Access::Login)
-        .max()
 }
 
 /// Returns the access of a request without a route. It is at least that of any route which starts
@@ -166,7 +137,7 @@ mod tests {
     #[test]
     fn watching_needs_the_highest_role_of_the_watched_paths() {
         for (query, expected) in [
-            ("path=/cluster&path=/job/v1/jobs", Access::AnyRole),
+            ("path=/cluster&path=/job/v1/jobs", Access::AnyRight),
             ("path=%2Fconfig%2Fv1%2Fusers&path=/cluster", Access::Admin),
             ("path=http://x/audit", Access::Admin),
         ] {

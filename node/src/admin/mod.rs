@@ -2,7 +2,7 @@
 
 mod access;
 mod access_keys;
-mod changes;
+pub(crate) mod changes;
 mod external_logs;
 pub(crate) mod health;
 mod log_level;

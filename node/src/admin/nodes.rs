@@ -29,7 +29,7 @@ const CERTIFICATE_KEYS: [&str; 3] = [
 
 /// The facts about this process that do not change while it runs.
 pub(crate) struct ProcessInfo {
-    name: String,
+    pub(super) name: String,
     version: &'static str,
     started_ms: u64,
     data: PathBuf,

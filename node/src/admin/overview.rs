@@ -78,16 +78,19 @@ async fn fetch_totals(reader: &RouteReader) -> OverviewTotals {
 pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) -> Reply<Overview> {
     let reader = RouteReader::new(routes, &call)?;
     let cluster = async {
-        let cluster = reader.admin.cluster_status().await;
-        let names = cluster.nodes.iter().map(|node| node.node.clone()).collect();
-        // A caller that is limited to namespaces gets no details of the nodes.
-        if reader.caller.require(Role::Viewer).is_err() {
-            return (cluster, None);
+        // A user with only grants sees nothing of the cluster, and a viewer who is limited to
+        // namespaces gets no details of its nodes.
+        if reader.caller.role().is_none() {
+            return (None, None);
         }
-        (
-            cluster,
-            Some(nodes::gather_node_details(&reader.admin, names).await),
-        )
+        let cluster = reader.admin.cluster_status().await;
+        if reader.caller.require(Role::Viewer).is_err() {
+            return (Some(cluster), None);
+        }
+
+        let names = cluster.nodes.iter().map(|node| node.node.clone()).collect();
+        let details = nodes::gather_node_details(&reader.admin, names).await;
+        (Some(cluster), Some(details))
     };
 
     let (
@@ -122,7 +125,7 @@ pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) ->
     let breakers =
         breakers.map(|items| items.into_iter().flat_map(serde_json::from_value).collect());
     Ok(Json(Overview {
-        cluster: Some(cluster),
+        cluster,
         nodes,
         totals: OverviewTotals {
             open_transactions: transactions.as_ref().map(|list| list.open),

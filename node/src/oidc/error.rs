@@ -15,7 +15,7 @@ pub(crate) enum LoginError {
     Denied(String),
     #[error("the identity provider's ID token is invalid: {0}")]
     Token(String),
-    #[error("{0} is not in a group that has a role in Diwan; ask your administrator")]
+    #[error("{0} is not in a group that has a role or a grant in Diwan; ask your administrator")]
     NoRole(String),
     #[error("the identity provider is unavailable or misconfigured: {0}")]
     Provider(String),

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use axum::extract::Query;
 use axum::http::{Uri, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
-use diwan_core_auth::Authenticator;
+use diwan_core_auth::{Authenticator, ExternalUser};
 use diwan_core_metrics::{Counter, Named};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -116,13 +116,19 @@ impl Oidc {
         // The prefix distinguishes these users from local users in the audit log.
         let name = format!("oidc:{}", claims.user_name(&self.settings.name_claim));
         let groups = claims.groups(&self.settings.groups_claim);
-        let Some(role) = self.settings.highest_role(&groups.unwrap_or_default()) else {
+        let groups = groups.unwrap_or_default();
+        let role = self.settings.highest_role(&groups);
+        let user = ExternalUser {
+            name: &name,
+            role,
+            groups: &groups,
+        };
+        let Some(token) = users.external_session(user).await? else {
             return Err(LoginError::NoRole(name));
         };
 
-        let token = users.external_session(&name, role).await?;
         LOGINS.add(1);
-        tracing::info!(name, ?role, %remote, "console login succeeded");
+        tracing::info!(name, role = role.map(|role| role.name()), %remote, "console login succeeded");
         Ok(token)
     }
 

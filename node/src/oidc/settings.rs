@@ -87,10 +87,6 @@ impl Settings {
             (Role::Operator, section.operator_groups.clone()),
             (Role::Viewer, section.viewer_groups.clone()),
         ];
-        if roles.iter().all(|(_, groups)| groups.is_empty()) {
-            let reason = "no user could log in; set at least one of admin_groups, operator_groups and viewer_groups";
-            return Err(invalid_setting("admin_groups", reason));
-        }
 
         let trust = match &section.ca_file {
             Some(path) => ClientTls::from_files(path, "localhost", None),
@@ -143,7 +139,6 @@ mod tests {
             ("https://id", "http://id", "console.oidc.issuer: must be"),
             ("'diwan'", "''", "console.oidc.client_id: is required"),
             ("diwan.test", "diwan.test/path", "console.oidc.public_url"),
-            ("['ops']", "[]", "no user could log in"),
             ("issuer", "isuer", "did you mean `console.oidc.issuer`"),
             ("", "", "console.oidc.ca_file: /no/such"),
         ] {

@@ -149,6 +149,7 @@ fn serve_node_port(settings: &Settings, local: &LocalState, node: &NodeHandle) {
     cluster::serve_cluster_requests(node);
     clock::serve_repair_requests(node);
     local.process.clone().serve(node);
+    crate::admin::changes::serve_changes(local.audit.clone(), node);
 
     let host = settings.node.host().parse().unwrap_or([0; 4].into());
     let own_address = SocketAddr::new(host, settings.node.port());

@@ -3,6 +3,7 @@
 
 mod accounts;
 mod apollo;
+mod approvals;
 mod cluster;
 mod console;
 mod grpc;

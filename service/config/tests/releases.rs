@@ -7,15 +7,15 @@ use diwan_service_config::state::{
 use diwan_storage_log::{Command as Entry, LogTime, StateMachine};
 use diwan_storage_service_host::{Service, State};
 
-struct TestLog {
-    state: State<Configs>,
+pub(crate) struct TestLog {
+    pub(crate) state: State<Configs>,
     machine: Box<dyn StateMachine>,
     index: u64,
-    version: u32,
+    pub(crate) version: u32,
 }
 
 impl TestLog {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (state, _) = State::new(Configs::default(), None);
         let machine = state.machine();
         Self {
@@ -26,7 +26,7 @@ impl TestLog {
         }
     }
 
-    fn apply(&mut self, command: Command) -> CommandResult {
+    pub(crate) fn apply(&mut self, command: Command) -> CommandResult {
         self.index += 1;
         let response = self.machine.apply(Entry {
             index: self.index,
@@ -38,7 +38,11 @@ impl TestLog {
         Configs::decode_answers(&response).remove(0)
     }
 
-    fn publish(&mut self, content: &str, gray: Option<(&str, Audience)>) -> CommandResult {
+    pub(crate) fn publish(
+        &mut self,
+        content: &str,
+        gray: Option<(&str, Audience)>,
+    ) -> CommandResult {
         self.apply(Command::Publish(Publish {
             kept: Default::default(),
             key: test_key(),
@@ -64,13 +68,13 @@ impl TestLog {
             .cloned()
     }
 
-    fn content_seen_by(&self, ip: &str) -> Option<String> {
+    pub(crate) fn content_seen_by(&self, ip: &str) -> Option<String> {
         self.release_seen_by(ip)
             .map(|release| release.content.to_string())
     }
 }
 
-fn test_key() -> Key {
+pub(crate) fn test_key() -> Key {
     Key::new("public", "g", "limits.yaml").unwrap()
 }
 

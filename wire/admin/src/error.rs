@@ -125,6 +125,10 @@ pub enum Reason {
     WrongPassword,
     /// The change would leave the cluster without an administrator: `name`.
     LastAdmin,
+    /// The namespace is protected, so the change must be proposed: `namespace`.
+    ApprovalRequired,
+    /// The author of a proposal cannot approve it. There are no arguments.
+    OwnProposal,
     /// A reason from a newer release. Servers never send this value.
     #[serde(other)]
     #[cfg_attr(test, schemars(skip))]

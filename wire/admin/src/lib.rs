@@ -25,6 +25,7 @@ pub mod observe;
 mod openapi;
 pub mod overview;
 mod paging;
+pub mod proposals;
 pub mod proxies;
 pub mod quota;
 pub mod registry;

@@ -14,6 +14,10 @@ pub struct Namespace {
     pub description: String,
     /// The number of items that the caller may read.
     pub configs: usize,
+    /// Whether each change needs a second user's approval.
+    pub protected: bool,
+    /// The value for `expected_version`. It is 0 for a namespace without a name or description.
+    pub version: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -29,9 +33,10 @@ pub struct NamespaceList {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct PutNamespace {
-    /// The display name. The default is the ID.
-    pub name: String,
-    pub description: String,
+    /// The display name. An empty one stands for the ID. If omitted, the current one is kept.
+    pub name: Option<String>,
+    /// If omitted, the current description is kept.
+    pub description: Option<String>,
     /// Fails if the namespace exists.
     pub create: bool,
 }
@@ -114,6 +119,8 @@ pub struct TransferReport {
     pub entries: Vec<TransferEntry>,
     /// The number of published items.
     pub written: usize,
+    /// The number of items that were proposed instead.
+    pub proposed: usize,
     /// Whether an invalid entry, or a conflict under the policy `abort`, stops the transfer.
     pub aborted: bool,
     /// The files of the archive that are not configurations.

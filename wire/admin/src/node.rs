@@ -40,6 +40,9 @@ pub struct AuditLog {
     pub changes: Vec<AuditEntry>,
     pub more: bool,
     pub total: Option<usize>,
+    /// The nodes whose changes are missing, each with the reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -55,6 +58,21 @@ pub struct AuditEntry {
     pub what: String,
     /// The HTTP status of the response.
     pub outcome: u16,
+    /// The node that received the request.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// The request in words. It is missing for a request that no route serves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<AuditAction>,
+}
+
+/// A description of a request in English and in Chinese.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct AuditAction {
+    pub en: String,
+    pub zh: String,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -79,6 +97,23 @@ pub struct Identity {
     pub namespaces: Option<Vec<String>>,
     /// Whether the user has a password that `POST /password` can change.
     pub has_password: bool,
+    /// The user's rights in addition to the role.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rights: Vec<UserRight>,
+}
+
+/// A grant, or a permission of a Nacos role. In each pattern, `*` matches any text.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct UserRight {
+    /// A pattern for namespaces, or `@jobs`, `@rules`, `@topics` or `@groups`.
+    pub namespace: String,
+    /// A pattern for groups, applications or topics.
+    pub group: String,
+    /// A pattern for `config/DATA_ID` and `naming/SERVICE`.
+    pub item: String,
+    pub writes: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -108,6 +143,9 @@ pub struct AuditQuery {
     /// Selects the changes of an object. A value that starts with `/` matches that path and the
     /// paths below it. Any other value matches a whole path segment or parameter value.
     pub object: Option<String>,
+    /// Selects only the changes that the responding node has received.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub local: bool,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -22,6 +22,9 @@ impl UserRole {
 }
 
 /// Access to a namespace and a group. `*` matches all of them.
+///
+/// In the namespaces `@jobs` and `@rules`, the group is an application. In `@topics` and `@groups`,
+/// it is a topic or a consumer group, and may end with `*`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -43,6 +46,8 @@ pub struct User {
     pub grants: Vec<Grant>,
     /// The namespaces to which a viewer is limited. Empty if there is no limit.
     pub namespaces: Vec<String>,
+    /// The value for `expected_version`. It changes with the password, the role and the limit.
+    pub version: u64,
 }
 
 /// An access key of the message queue.
@@ -74,7 +79,9 @@ pub struct UserList {
 pub struct PutUser {
     /// New password. If omitted, an existing user keeps the current password.
     pub password: Option<String>,
+    /// If omitted together with `role`, an administrator stays one.
     pub admin: bool,
+    /// Null removes the role. If omitted, an existing user keeps the current one.
     pub role: Option<UserRole>,
     /// Limits a viewer to these namespaces. An empty list removes the limit.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,7 +110,8 @@ pub struct PutGrant {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PutMessageKey {
-    /// Permissions of the key: `admin`, `send:TOPIC`, `consume:TOPIC` or `group:GROUP`.
+    /// Permissions of the key: `admin`, `send:TOPIC`, `consume:TOPIC`, `group:GROUP`, or
+    /// `user:NAME` for that user's rights on topics and consumer groups.
     pub may: Vec<String>,
     /// Changes only the permissions of an existing key. The response then has an empty secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -119,12 +127,14 @@ pub struct NewSecret {
     pub secret: String,
 }
 
-/// A grant with the name of its user.
+/// A grant with the name of its holder.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct UserGrant {
     pub user: String,
+    /// Whether `user` names a single sign-on group.
+    pub sso_group: bool,
     pub namespace: String,
     pub group: String,
     pub writes: bool,

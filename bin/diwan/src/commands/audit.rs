@@ -1,4 +1,4 @@
-//! `diwan audit`: lists the changes that were made through a node.
+//! `diwan audit`: lists the changes that were made through the nodes of a cluster.
 
 use std::process::ExitCode;
 
@@ -25,6 +25,9 @@ pub(super) struct Audit {
     /// List only the changes of this object: a name, or a path such as /job/v1/jobs/daily
     #[arg(long)]
     object: Option<String>,
+    /// List only the changes that this node has received
+    #[arg(long)]
+    local: bool,
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
@@ -32,18 +35,23 @@ pub(super) struct Audit {
 }
 
 impl RunCommand for Audit {
-    const ABOUT: &'static str = "List the most recent changes in a node's audit log";
+    const ABOUT: &'static str = "List the most recent changes in the cluster's audit log";
 
     fn run(mut self) -> Result<ExitCode> {
         self.filter.filter = self.text.or(self.filter.filter);
         let request = self.node.api("/audit").get(&[]).query(&AuditQuery {
             who: self.user,
             object: self.object,
+            local: self.local,
         });
         request.query(&self.filter.query()).print(|log: AuditLog| {
+            for warning in &log.warnings {
+                eprintln!("warning: {warning}");
+            }
             columns!(for change in log.changes;
                 "TIME" => change.time, "USER" => change.who, "FROM" => change.from,
-                "STATUS" => change.outcome, "METHOD" => change.method, "OBJECT" => change.what)
+                "STATUS" => change.outcome, "METHOD" => change.method, "OBJECT" => change.what,
+                "NODE" => change.node, "ACTION" => change.action.map(|action| action.en))
         })?;
         Ok(ExitCode::SUCCESS)
     }

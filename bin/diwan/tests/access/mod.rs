@@ -1,8 +1,11 @@
 //! Tests of authentication, authorization and auditing. All roles share one user store and one
 //! audit log.
 
+mod approvals;
+mod audit;
 mod bypasses;
 pub mod client;
+mod grants;
 pub mod node;
 mod permissions;
 mod sessions;

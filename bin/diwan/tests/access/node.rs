@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
@@ -61,6 +61,7 @@ const PORTS: [(&str, u16); 21] = [
 pub struct LoginNode {
     pub server: Node,
     tls: ClientTls,
+    ca_file: PathBuf,
 }
 
 impl LoginNode {
@@ -75,7 +76,7 @@ impl LoginNode {
         let directory = root.join(format!("{host}-files"));
         let mut certificate = diwan();
         certificate
-            .args(["cert", "dev", "localhost", "--dir"])
+            .args(["cert", "dev", host, "--dir"])
             .arg(&directory);
         assert_eq!(decode_output(certificate.output().unwrap()).0, 0);
 
@@ -85,13 +86,14 @@ impl LoginNode {
         let settings = settings
             .replace("HOST", host)
             .replace("TOKEN_FILE", &path("token"))
-            .replace("CERTIFICATE", &path("localhost"));
+            .replace("CERTIFICATE", &path(host));
         let config = path("diwan.toml");
         fs::write(&config, settings).unwrap();
 
         Self {
             server: start_on_host(root, host, &[&["--config", &config], arguments].concat()),
-            tls: ClientTls::from_files(&directory.join("ca.pem"), "localhost", None).unwrap(),
+            tls: ClientTls::from_files(&directory.join("ca.pem"), host, None).unwrap(),
+            ca_file: directory.join("ca.pem"),
         }
     }
 
@@ -123,9 +125,38 @@ impl LoginNode {
         user["password"] = PASSWORD.into();
         self.admin_request(&format!("PUT /config/v1/users/{name}"), &user);
         for namespace in namespaces {
-            let grant = format!("PUT /config/v1/users/{name}/grants/{namespace}/*");
-            self.admin_request(&grant, &json!({ "write": true }));
+            self.grant(name, &format!("{namespace}/*"), true);
         }
+    }
+
+    /// Gives a user a grant on `NAMESPACE/GROUP`.
+    pub fn grant(&self, name: &str, objects: &str, write: bool) {
+        let request = format!("PUT /config/v1/users/{name}/grants/{objects}");
+        self.admin_request(&request, &json!({ "write": write }));
+    }
+
+    /// Registers a persistent instance of a service through Nacos' port.
+    pub async fn register_instance(&self, namespace: &str, service: &str, user: &Headers) {
+        let request = format!(
+            "POST /nacos/v1/ns/instance?namespaceId={namespace}&serviceName={service}\
+             &ip=127.0.1.1&port=80&ephemeral=false"
+        );
+        let nacos = self.connect("config.nacos").await;
+        assert_eq!(nacos.send(&request, user, "").await.text(), "ok");
+    }
+
+    /// Runs a command as `user` at the console's port. Returns its exit code and all of its output.
+    pub fn run_as(&self, user: &str, arguments: &str) -> (i32, String) {
+        let mut command = diwan();
+        let console = format!("https://{}", self.address("console.listen"));
+        command.args(arguments.split(' '));
+        command.args(["--admin", &console]);
+        command.env("DIWAN_USER", user);
+        command.env("DIWAN_PASSWORD", PASSWORD);
+        command.env("DIWAN_CA_FILE", &self.ca_file);
+
+        let (code, out, err) = decode_output(command.output().unwrap());
+        (code, out + &err)
     }
 
     pub fn publish(&self, name: &str, content: &str) {

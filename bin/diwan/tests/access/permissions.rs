@@ -1,6 +1,7 @@
 //! Sends every request listed in docs/permissions.md as every kind of caller.
 //!
-//! The requests use the namespace `prod`, the topic `orders` and the consumer group `billing`.
+//! The requests use the namespace `prod`, the application `prod`, the topic `orders` and the
+//! consumer group `billing`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
@@ -21,21 +22,41 @@ use crate::support::remoting;
 
 /// The callers that each permission accepts. All others must be rejected.
 fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'static str> {
+    // Besides the users that `with_role` adds for a role, each permission names the grantees that it
+    // accepts. `other-grantee` has grants of every kind, but on other objects.
+    let with_role = |role, grantees: &[&'static str]| {
+        let mut accepted = accepted_callers(role, callers);
+        accepted.extend(grantees);
+        accepted
+    };
+    let writer = match permission.rsplit(' ').next() {
+        Some("jobs") => "job-grantee",
+        Some("rules") => "rule-grantee",
+        Some("queue") => "queue-grantee",
+        _ => "grantee",
+    };
+
     let names: &[&str] = match permission {
         "none" => callers,
-        "login" => &[
-            "grantee",
-            "other-grantee",
-            "limited",
-            "other-limited",
-            "viewer",
-            "operator",
-            "admin",
-        ],
-        "read" => &["grantee", "limited", "viewer", "operator", "admin"],
-        "write" => &["grantee", "operator", "admin"],
-        "any role" => &["limited", "other-limited", "viewer", "operator", "admin"],
-        "namespace viewer" => &["limited", "viewer", "operator", "admin"],
+        "login" => return with_role("any right", &["nobody"]),
+        "any right" => return with_role("any role", &GRANTEES),
+        "any role" => return with_role("viewer", &["limited", "other-limited"]),
+        "read" => return with_role("viewer", &[writer, "read-grantee", "limited"]),
+        "read some namespaces" => {
+            return with_role("any role", &[writer, "read-grantee", "other-grantee"]);
+        }
+        "read jobs" | "read rules" | "read queue" => {
+            return with_role("viewer", &[writer, "read-grantee"]);
+        }
+        "read some jobs" | "read some rules" | "read some queue" => {
+            return with_role("viewer", &[writer, "read-grantee", "other-grantee"]);
+        }
+        "write" | "write jobs" | "write rules" | "write queue" => {
+            return with_role("operator", &[writer]);
+        }
+        "write some namespaces" | "write some rules" => {
+            return with_role("operator", &[writer, "other-grantee"]);
+        }
         "viewer" => &["viewer", "operator", "admin"],
         "operator" => &["operator", "admin"],
         "admin" => &["admin"],
@@ -62,10 +83,24 @@ fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'st
     names.iter().copied().collect()
 }
 
-const HTTP_CALLERS: [&str; 12] = [
-    "anonymous",
-    "grantee",
+const GRANTEES: [&str; 6] = [
     "other-grantee",
+    "read-grantee",
+    "grantee",
+    "job-grantee",
+    "rule-grantee",
+    "queue-grantee",
+];
+/// The grantees that may not delete an object come before the callers that do delete it.
+const HTTP_CALLERS: [&str; 17] = [
+    "anonymous",
+    "nobody",
+    "other-grantee",
+    "read-grantee",
+    "grantee",
+    "job-grantee",
+    "rule-grantee",
+    "queue-grantee",
     "limited",
     "other-limited",
     "viewer",
@@ -107,16 +142,39 @@ impl Fixture {
 
         // Users, whose secret is a login token.
         let limited = |namespaces: &[&str]| json!({ "role": "viewer", "namespaces": namespaces });
+        let objects = [
+            "prod/*",
+            "public/*",
+            "@jobs/prod",
+            "@rules/prod",
+            "@topics/orders",
+            "@groups/billing",
+        ];
+        let other_objects = [
+            "other/*",
+            "@jobs/other",
+            "@rules/other",
+            "@topics/other*",
+            "@groups/other",
+        ];
         for (name, user, grants) in [
-            ("grantee", json!({}), &["prod", "public"][..]),
-            ("other-grantee", json!({}), &["other"]),
+            ("nobody", json!({}), &[][..]),
+            ("other-grantee", json!({}), &other_objects),
+            ("read-grantee", json!({}), &objects),
+            ("grantee", json!({}), &objects[..2]),
+            ("job-grantee", json!({}), &objects[2..3]),
+            ("rule-grantee", json!({}), &objects[3..4]),
+            ("queue-grantee", json!({}), &objects[4..]),
             ("limited", limited(&["prod", "public"]), &[]),
             ("other-limited", limited(&["other"]), &[]),
             ("viewer", json!({ "role": "viewer" }), &[]),
             ("operator", json!({ "role": "operator" }), &[]),
             ("admin", json!({ "role": "admin" }), &[]),
         ] {
-            node.add_user(name, user, grants);
+            node.add_user(name, user, &[]);
+            for grant in grants {
+                node.grant(name, grant, name != "read-grantee");
+            }
             secrets.insert(name, node.log_in(name).await);
         }
 
@@ -149,6 +207,33 @@ impl Fixture {
             secrets,
             mismatches: Vec::new(),
             _root: root,
+        }
+    }
+
+    /// Creates the object that a route needs before it can check a grant, and returns the pattern
+    /// with that object's name.
+    async fn create_object(&self, pattern: &str) -> String {
+        let operator = bearer_auth(&self.secrets["operator"]);
+
+        if pattern.starts_with("/job/v1/") {
+            let job = json!({ "app": "prod", "handler": "h" });
+            self.node.admin_request("PUT /job/v1/jobs/x", &job);
+            let trigger = "POST /job/v1/jobs/x/trigger";
+            let run = self.node.admin_request(trigger, &json!({}));
+            pattern.replace("{id}", &run["id"].to_string())
+        } else if pattern.starts_with("/config/v1/proposals/") {
+            let console = self.node.connect("console.listen").await;
+            let propose = "PUT /config/v1/items/prod/g/proposed?propose=true";
+            let proposal = console.send(propose, &operator, r#"{"content":"c"}"#).await;
+            pattern.replace("{id}", &proposal.json()["revision"].to_string())
+        } else if pattern.starts_with("/registry/v1/") {
+            self.node.register_instance("prod", "kept", &operator).await;
+            format!("{pattern}?service=kept")
+        } else if pattern.starts_with("/mq/v1/") {
+            let pattern = pattern.replace("{topic}", "orders");
+            pattern.replace("{group}", "billing")
+        } else {
+            pattern.to_owned()
         }
     }
 
@@ -274,11 +359,12 @@ async fn http_routes_accept_exactly_the_listed_callers() {
 
         // Send each listed method as every caller, and compare the admitted callers with the row.
         let client = fixture.node.connect(&row.port).await;
-        let path = concrete_path(pattern);
+        let mut path = String::new();
         for method in methods
             .iter()
             .map(|method| if *method == "ANY" { "POST" } else { method })
         {
+            path = concrete_path(&fixture.create_object(pattern).await);
             let mut admitted = BTreeSet::new();
             for caller in HTTP_CALLERS {
                 let response =
@@ -288,7 +374,10 @@ async fn http_routes_accept_exactly_the_listed_callers() {
                     !is_unrouted(&response) || pattern.starts_with("/configfiles/"),
                     "{row:?} is not served"
                 );
-                admitted.extend((!is_rejected(&response)).then_some(caller));
+                // A service that the caller may not read appears not to exist.
+                let is_hidden = row.permission == "write"
+                    && response.text().contains("service kept does not exist");
+                admitted.extend((!is_rejected(&response) && !is_hidden).then_some(caller));
             }
             fixture.record_mismatch(
                 row,
@@ -418,7 +507,7 @@ fn the_port_table_lists_every_open_port() {
     assert_eq!(open, documented.keys().map(String::as_str).collect());
 }
 
-fn nacos_frame(class: &str, token: Option<&String>) -> Vec<u8> {
+pub(super) fn nacos_frame(class: &str, token: Option<&String>) -> Vec<u8> {
     let name = json!({ "tenant": "prod", "group": "g", "dataId": "d", "md5": "" });
     let instance = json!({ "ip": "127.0.1.1", "port": 80 });
     let body = json!({

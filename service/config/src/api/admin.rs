@@ -4,6 +4,7 @@ mod import;
 mod import_accounts;
 mod listeners;
 mod namespaces;
+mod proposals;
 mod releases;
 mod transfer;
 
@@ -16,7 +17,7 @@ use diwan_wire_admin::config::{
 };
 use diwan_wire_admin::routes::config as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
-use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision, SortOrder};
+use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision, SortOrder, VersionQuery};
 
 use super::namespaces::is_description;
 use super::users::stored_namespace;
@@ -59,6 +60,11 @@ impl Configuration {
             .bind(routes::LIST_NAMESPACES, namespaces::list_namespaces)
             .bind(routes::PUT_NAMESPACE, namespaces::put_namespace)
             .bind(routes::REMOVE_NAMESPACE, namespaces::remove_namespace)
+            .bind(routes::PROTECT_NAMESPACE, proposals::protect_namespace)
+            .bind(routes::UNPROTECT_NAMESPACE, proposals::unprotect_namespace)
+            .bind(routes::LIST_PROPOSALS, proposals::list_proposals)
+            .bind(routes::READ_PROPOSAL, proposals::read_proposal)
+            .bind(routes::DECIDE_PROPOSAL, proposals::decide_proposal)
             .bind(routes::CLONE_ITEMS, transfer::clone_items)
             .bind(routes::IMPORT_ITEMS, transfer::import_items)
             .bind(routes::IMPORT_CONFIGS, import::import_configs)
@@ -69,15 +75,28 @@ impl Configuration {
             .merge(self.user_routes())
     }
 
-    /// Applies a command on behalf of the request's caller.
+    /// Applies a command on behalf of the request's caller, or proposes it.
     pub(super) async fn apply_for_caller(
         &self,
         call: &ApiRequest,
         command: Command,
     ) -> Reply<Revision> {
+        let command = with_request_options(call, command)?;
         let revision = self.apply_change(call.extension()?, command).await?;
         Ok(Json(Revision { revision }))
     }
+}
+
+/// Adds the effects of the parameters `expected_version` and `propose` to a command.
+fn with_request_options(call: &ApiRequest, mut command: Command) -> Result<Command, ApiError> {
+    let VersionQuery { expected_version } = call.query()?;
+    if let Some(version) = expected_version {
+        command = Command::If {
+            version,
+            command: command.into(),
+        };
+    }
+    proposals::propose_if_requested(call, command)
 }
 
 impl From<KeyError> for ApiError {
@@ -111,8 +130,14 @@ impl From<ChangeError> for ApiError {
                     ("detail", &error.why),
                 ],
             ),
-            ChangeError::Refused(Rejection::Changed(_)) => {
+            ChangeError::Refused(Rejection::Changed(_) | Rejection::Outdated) => {
                 response.with_reason(Reason::EditConflict, &[])
+            }
+            ChangeError::Refused(Rejection::Protected(namespace)) => {
+                response.with_reason(Reason::ApprovalRequired, &[("namespace", &namespace)])
+            }
+            ChangeError::Refused(Rejection::OwnProposal) => {
+                response.with_reason(Reason::OwnProposal, &[])
             }
             _ => response,
         }
@@ -212,16 +237,15 @@ fn key_from_path(call: &ApiRequest) -> Result<Key, KeyError> {
     )
 }
 
-fn has_value(item: &Item) -> bool {
-    item.live.is_some() || !item.grays.is_empty()
+/// Returns the key in the request's path, if the caller may change that configuration.
+fn writable_key(call: &ApiRequest) -> Result<Key, ApiError> {
+    let key = call.extension::<Principal>()?.write(key_from_path(call)?)?;
+    Ok(key.into_inner())
 }
 
-/// Returns the author of a change: the name in the request, or else the user who is logged in.
+/// Returns the author of a change: the user who is logged in, or else the name in the request.
 fn resolve_author(call: &ApiRequest, requested: String) -> Result<String, ApiError> {
-    let user = call
-        .extension::<Principal>()?
-        .name()
-        .filter(|_| requested.is_empty());
+    let user = call.extension::<Principal>()?.name();
     Ok(user.map_or(requested, str::to_owned))
 }
 
@@ -359,7 +383,7 @@ async fn read_item(configuration: Configuration, call: ApiRequest) -> Reply<Conf
     let key = call.extension::<Principal>()?.read(key_from_path(&call)?)?;
     let lookup = || configuration.item(&key);
     let item = configuration
-        .find(|| lookup().filter(|item| has_value(item)))
+        .find(|| lookup().filter(|item| item.version() != 0))
         .await;
     // A deleted configuration still has its history.
     let item = item.map_err(ApiError::unavailable)?.or_else(lookup);
@@ -368,11 +392,12 @@ async fn read_item(configuration: Configuration, call: ApiRequest) -> Reply<Conf
 }
 
 async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<PublishResponse> {
+    let key = writable_key(&call)?;
     let request: PublishRequest = call.json()?;
     let audience = request.audience.map(parse_audience).transpose()?;
 
     let publish = Publish {
-        key: key_from_path(&call)?,
+        key,
         kept: KeptMetadata {
             tags: request.tags.is_none(),
             description: request.description.is_none(),
@@ -391,9 +416,8 @@ async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<P
         content: request.content.into(),
     };
 
-    let revision = configuration
-        .apply_change(call.extension()?, Command::Publish(publish.clone()))
-        .await?;
+    let command = Command::Publish(publish.clone());
+    let Json(Revision { revision }) = configuration.apply_for_caller(&call, command).await?;
     let warning = configuration.format_warning(&publish.key, &publish.about, &publish.content);
     Ok(Json(PublishResponse {
         revision,
@@ -408,7 +432,7 @@ async fn remove_item(configuration: Configuration, call: ApiRequest) -> Reply<Re
 }
 
 async fn run_release_action(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
-    let key = key_from_path(&call)?;
+    let key = writable_key(&call)?;
     let request: ReleaseAction = call.json_or_default()?;
     let gray = request.gray.unwrap_or_else(|| ROLLOUT_GRAY_NAME.to_owned());
 
@@ -444,6 +468,7 @@ async fn run_release_action(configuration: Configuration, call: ApiRequest) -> R
     };
 
     // None of these commands has new content.
+    let command = with_request_options(&call, command)?;
     let revision = configuration
         .apply_with_check(call.extension()?, command, FormatCheck::Skip)
         .await?;

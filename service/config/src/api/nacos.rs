@@ -240,6 +240,7 @@ impl From<ChangeError> for Failure {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
             ChangeError::Refused(Rejection::Changed(_)) => Code::Conflict,
+            ChangeError::Refused(Rejection::Protected(_)) => Code::Forbidden,
             ChangeError::Refused(_) | ChangeError::Form(_) => Code::BadParameter,
             ChangeError::TooLarge => Code::TooLarge,
             ChangeError::Denied(_) => Code::Forbidden,

@@ -17,11 +17,18 @@ pub(super) fn is_description(key: &Key) -> bool {
     key.namespace.is_empty() && key.group == NAMESPACES_GROUP
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct NamespaceDescription {
     pub(super) name: String,
     pub(super) description: String,
+}
+
+impl NamespaceDescription {
+    /// Parses a stored description. Any other content counts as an empty one.
+    pub(super) fn parse(content: &str) -> Self {
+        serde_json::from_str(content).unwrap_or_default()
+    }
 }
 
 /// Returns the command that stores `value` as JSON under `key`.
@@ -44,6 +51,24 @@ pub(super) fn publish_json_command(
 }
 
 impl Configuration {
+    /// Returns the description of every explicitly created namespace with its version, by ID.
+    pub(super) fn namespace_descriptions(&self) -> BTreeMap<String, (NamespaceDescription, u64)> {
+        let before_first = Key {
+            namespace: String::new(),
+            group: NAMESPACES_GROUP.to_owned(),
+            data_id: String::new(),
+        };
+
+        let unrestricted = Principal::unrestricted();
+        let items = self.scan_after(&unrestricted, Some(before_first));
+        let items = items.take_while(|(key, _)| is_description(key));
+        let descriptions = items.filter_map(|(key, item)| {
+            let description = NamespaceDescription::parse(&item.live.as_ref()?.content);
+            Some((key.data_id, (description, item.version())))
+        });
+        descriptions.collect()
+    }
+
     /// Returns the description of each namespace and the number of its live configurations, as far
     /// as `caller` may read them. The ID of `public` is empty.
     pub(super) fn namespaces(
@@ -55,7 +80,7 @@ impl Configuration {
         for (key, item) in self.scan(caller) {
             let Some(live) = &item.live else { continue };
             if is_description(&key) {
-                let description = serde_json::from_str(&live.content).unwrap_or_default();
+                let description = NamespaceDescription::parse(&live.content);
                 namespaces.entry(key.data_id).or_default().0 = description;
             } else {
                 namespaces.entry(key.namespace).or_default().1 += 1;

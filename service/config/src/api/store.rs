@@ -19,8 +19,8 @@ use tracing::Level;
 use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
 use crate::format::{FormatError, check_syntax, find_warning};
 use crate::state::{
-    About, Client, Command, CommandResult, Configs, Item, Key, Publish, RELEASES_KEPT, Rejection,
-    Release,
+    About, Approvals, Client, Command, CommandResult, Configs, Item, Key, Publish, RELEASES_KEPT,
+    Rejection, Release,
 };
 
 /// Maximum time that a change waits for a leader. The same timeout then applies to waiting for this
@@ -69,17 +69,41 @@ impl ConfigStore {
     }
 
     async fn commit(&self, command: Command) -> Result<u64, ChangeError> {
-        if matches!(command, Command::Import(_)) {
-            self.require_upgrade(Configs::supports_imports).await?;
-        }
-        if let Command::Users(change) = &command
-            && change.needs_upgrade()
-        {
-            self.require_upgrade(|configs| configs.users().is_upgraded())
-                .await?;
-        }
+        self.require_support(&command).await?;
 
+        // Older nodes cannot check a version in the log, so this node checks its own copy.
+        let command = match command {
+            Command::If { version, command } => {
+                match self.require_upgrade(Configs::supports_approvals).await {
+                    Ok(()) => Command::If { version, command },
+                    Err(ChangeError::NotUpgraded) => {
+                        self.0.state().lock().check_version(&command, version)?;
+                        *command
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            command => command,
+        };
         self.submit(command).await
+    }
+
+    /// Fails unless every node can apply `command`, apart from its condition.
+    async fn require_support(&self, command: &Command) -> Result<(), ChangeError> {
+        let is_supported: fn(&Configs) -> bool = match (command, command.innermost()) {
+            (Command::Protect { .. } | Command::Propose { .. } | Command::Decide { .. }, _) => {
+                Configs::supports_approvals
+            }
+            (_, Command::Import(_)) => Configs::supports_imports,
+            (_, Command::Users(change)) if change.needs_shared_grants() => {
+                Configs::supports_approvals
+            }
+            (_, Command::Users(change)) if change.needs_upgrade() => {
+                |configs| configs.users().is_upgraded()
+            }
+            _ => return Ok(()),
+        };
+        self.require_upgrade(is_supported).await
     }
 
     /// Fails unless the log has a version for which `is_supported` is true.
@@ -145,20 +169,6 @@ impl UserStore for ConfigStore {
     }
 }
 
-/// Returns the kind of a change and the configuration that it concerns.
-fn describe_change(command: &Command) -> Option<(&'static str, Key)> {
-    let (change, key) = match command {
-        Command::Publish(publish) => ("publish", &publish.key),
-        Command::Import(import) => ("import", &import.key),
-        Command::Remove { key, .. } => ("remove", key),
-        Command::Rollback { key, .. } => ("rollback", key),
-        Command::Widen { key, .. } => ("rollout", key),
-        Command::Promote { key, .. } => ("promote", key),
-        Command::Users(_) | Command::Tick | Command::Restored { .. } => return None,
-    };
-    Some((change, key.clone()))
-}
-
 impl Configuration {
     /// Commits a change for `caller` and waits until this node has applied it. Returns its revision.
     /// # Errors
@@ -182,7 +192,10 @@ impl Configuration {
     ) -> Result<CheckedCommand, ChangeError> {
         let mut command = caller.write(command)?.into_inner();
 
-        match &mut command {
+        // The state machine checks this too. Checking here lets a dry run predict it.
+        self.approvals().check_direct_change(&command)?;
+
+        match command.innermost_mut() {
             Command::Publish(publish) => {
                 let item = self.store.0.state().lock().item(&publish.key).cloned();
                 let previous = item.as_ref().and_then(|item| item.metadata_source(publish));
@@ -256,7 +269,7 @@ impl Configuration {
         let CheckedCommand(command) = self.check_change(caller, command, format_check)?;
 
         let logged_change = tracing::enabled!(Level::DEBUG)
-            .then(|| describe_change(&command))
+            .then(|| Some((command.action(), command.concerned_key()?.clone())))
             .flatten();
         let result = self.store.commit(command).await;
 
@@ -436,6 +449,12 @@ impl Configuration {
         });
 
         chunks.flatten().filter(|(key, _)| caller.may_read(key))
+    }
+
+    /// Returns the protected namespaces and the proposals. A caller must authorise a proposal's key
+    /// before it shows the proposal to a client.
+    pub(super) fn approvals(&self) -> Arc<Approvals> {
+        self.store.0.state().lock().approvals().clone()
     }
 
     /// Returns the global revision, which increases with every change.

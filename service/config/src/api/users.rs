@@ -2,8 +2,8 @@
 
 use axum::{Json, Router};
 use diwan_core_auth::{
-    Grant, InvalidRight, Principal, QueueKey, Role, Scope, User, UserChange, UserStore as _,
-    hash_password, random_token,
+    Grant, InvalidRight, Principal, QueueKey, Role, Scope, USER_RIGHT_PREFIX, User, UserChange,
+    UserStore as _, hash_password, random_token,
 };
 use diwan_wire_admin::routes::users as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
@@ -32,6 +32,8 @@ impl Configuration {
             .bind(routes::REMOVE_USER, remove_user)
             .bind(routes::PUT_GRANT, put_grant)
             .bind(routes::REVOKE_GRANT, revoke_grant)
+            .bind(routes::PUT_SSO_GRANT, put_sso_grant)
+            .bind(routes::REVOKE_SSO_GRANT, revoke_sso_grant)
             .bind(routes::ADD_ACCESS_KEY, add_access_key)
             .bind(routes::REMOVE_ACCESS_KEY, remove_access_key)
             .bind(routes::ADD_MESSAGE_KEY, add_message_key)
@@ -95,6 +97,7 @@ fn describe_user(name: &str, user: &User) -> api::User {
         }),
         grants: grants.collect(),
         namespaces: namespaces.map(str::to_owned).collect(),
+        version: user.version(),
     }
 }
 
@@ -140,10 +143,17 @@ async fn list_grants(configuration: Configuration, call: ApiRequest) -> Reply<Ro
 
     call.extension::<Principal>()?.read(Scope::Users)?;
     let query = call.list_query()?;
+    let stored = configuration.store.users();
+    let users = stored.all().iter();
+    let users = users.map(|(name, user)| (name, false, &user.grants));
+    let sso_groups = stored.sso_groups().iter();
+    let sso_groups = sso_groups.map(|(name, grants)| (name, true, grants));
+
     let mut rows = Vec::new();
-    for (name, user) in configuration.store.users().all() {
-        rows.extend(user.grants.iter().map(|grant| UserGrant {
+    for (name, sso_group, grants) in users.chain(sso_groups) {
+        rows.extend(grants.iter().map(|grant| UserGrant {
             user: name.clone(),
+            sso_group,
             namespace: match &*grant.namespace {
                 "" => "public".to_owned(),
                 namespace => namespace.to_owned(),
@@ -184,17 +194,39 @@ fn reject_removing_last_admin(
     Ok(())
 }
 
-/// Creates or updates a user. The request may omit the password.
+/// Returns the stored user whose role a request keeps, because it does not name another.
+async fn user_with_kept_role(
+    configuration: &Configuration,
+    call: &ApiRequest,
+) -> Result<Option<User>, ApiError> {
+    let fields = call.json::<serde_json::Value>()?;
+    if fields.get("role").is_some() || fields["admin"] == true {
+        return Ok(None);
+    }
+
+    // An outdated copy could lack the user, or have a role that was taken away.
+    if !configuration.is_ready().await {
+        return Err(ApiError::unavailable("this node cannot reach a leader"));
+    }
+    let users = configuration.store.users();
+    let user = users.get(call.path_parameter("name"));
+    let is_demoted = |user: &&User| fields["admin"] == false && user.role() == Some(Role::Admin);
+    Ok(user.filter(|user| !is_demoted(user)).cloned())
+}
+
+/// Creates or updates a user. The request may omit the password and the role.
 async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
     let name = call.path_parameter("name");
     let user = call.json::<PutUser>()?;
     validate_name(name).map_err(|error| ApiError::invalid_name("name", error))?;
 
+    let stored_user = user_with_kept_role(&configuration, &call).await?;
     let role = user.role.map(|role| match role {
         UserRole::Viewer => Role::Viewer,
         UserRole::Operator => Role::Operator,
         UserRole::Admin => Role::Admin,
     });
+    let role = role.or(stored_user.as_ref().and_then(User::role));
 
     let is_admin = user.admin || role == Some(Role::Admin);
     if !is_admin {
@@ -230,7 +262,7 @@ async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revis
         ),
     };
 
-    let command = UserChange::Put {
+    let mut command = Command::Users(UserChange::Put {
         name: name.to_owned(),
         password,
         is_admin,
@@ -239,8 +271,15 @@ async fn put_user(configuration: Configuration, call: ApiRequest) -> Reply<Revis
             .namespaces
             .map(|names| names.iter().map(|name| stored_namespace(name)).collect()),
         secret: random_token(),
-    };
-    apply_user_change(&configuration, &call, command).await
+    });
+    // A role that is kept must not replace one that another request has set in the meantime.
+    if let Some(stored_user) = stored_user {
+        command = Command::If {
+            version: stored_user.version(),
+            command: command.into(),
+        };
+    }
+    configuration.apply_for_caller(&call, command).await
 }
 
 async fn remove_user(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
@@ -249,15 +288,34 @@ async fn remove_user(configuration: Configuration, call: ApiRequest) -> Reply<Re
     apply_user_change(&configuration, &call, command).await
 }
 
-async fn put_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+fn requested_grant(call: &ApiRequest) -> Result<Grant, ApiError> {
     let PutGrant { write } = call.json()?;
-    let grant = Grant {
+    Ok(Grant {
         namespace: stored_namespace(call.path_parameter("namespace")),
         group: call.path_parameter("group").to_owned(),
         writes: write,
-    };
-    let grant = UserChange::Grant(call.path_parameter("name").to_owned(), grant);
+    })
+}
+
+async fn put_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    let name = call.path_parameter("name").to_owned();
+    let grant = UserChange::Grant(name, requested_grant(&call)?);
     apply_user_change(&configuration, &call, grant).await
+}
+
+async fn put_sso_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    let name = call.path_parameter("name").to_owned();
+    let grant = UserChange::GrantToSsoGroup(name, requested_grant(&call)?);
+    apply_user_change(&configuration, &call, grant).await
+}
+
+async fn revoke_sso_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
+    let revoke = UserChange::RevokeFromSsoGroup {
+        name: call.path_parameter("name").to_owned(),
+        namespace: stored_namespace(call.path_parameter("namespace")),
+        group: call.path_parameter("group").to_owned(),
+    };
+    apply_user_change(&configuration, &call, revoke).await
 }
 
 async fn revoke_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
@@ -297,14 +355,35 @@ async fn remove_access_key(configuration: Configuration, call: ApiRequest) -> Re
     apply_user_change(&configuration, &call, command).await
 }
 
+async fn validate_queue_rights(
+    configuration: &Configuration,
+    rights: &[String],
+) -> Result<(), ApiError> {
+    if rights.is_empty() {
+        return Err(ApiError::invalid(InvalidRight(String::new())));
+    }
+
+    for right in rights {
+        if right.contains(char::is_whitespace) || right.ends_with(':') {
+            return Err(ApiError::invalid(InvalidRight(right.clone())));
+        }
+
+        if let Some(name) = right.strip_prefix(USER_RIGHT_PREFIX) {
+            let lookup = || configuration.store.users().get(name).map(drop);
+            let user = configuration.find(lookup).await;
+            let user = user.map_err(ApiError::unavailable)?;
+            user.ok_or_else(|| ApiError::missing("user", name))?;
+        } else {
+            QueueKey::parse(&format!("secret {right}")).map_err(ApiError::invalid)?;
+        }
+    }
+    Ok(())
+}
+
 async fn add_message_key(configuration: Configuration, call: ApiRequest) -> Reply<NewSecret> {
     let PutMessageKey { may, keep_secret } = call.json()?;
 
-    let is_incomplete =
-        |right: &&String| right.contains(char::is_whitespace) || right.ends_with(':');
-    if let Some(right) = may.iter().find(is_incomplete) {
-        return Err(ApiError::invalid(InvalidRight(right.clone())));
-    }
+    validate_queue_rights(&configuration, &may).await?;
 
     let secret = if keep_secret {
         current_secret(&configuration, call.path_parameter("name")).await?
@@ -312,7 +391,6 @@ async fn add_message_key(configuration: Configuration, call: ApiRequest) -> Repl
         random_token()
     };
     let key = format!("{secret} {}", may.join(" "));
-    QueueKey::parse(&key).map_err(ApiError::invalid)?;
 
     let command = UserChange::MessageKey {
         name: call.path_parameter("name").to_owned(),

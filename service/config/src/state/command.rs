@@ -52,19 +52,113 @@ pub enum Command {
     /// Creates a configuration with the history that it had on another server. It needs
     /// [`Configs::supports_imports`](super::Configs::supports_imports).
     Import(Import),
+    /// Applies a command only if its configuration, user or access key has a version. This and the
+    /// following commands need [`Configs::supports_approvals`](super::Configs::supports_approvals).
+    If {
+        /// The expected version. 0 requires that the object does not exist.
+        version: u64,
+        command: Box<Command>,
+    },
+    /// Sets whether the changes in a namespace need an approval.
+    Protect {
+        namespace: String,
+        is_protected: bool,
+    },
+    /// Stores a change of a configuration until another user approves it.
+    Propose {
+        author: String,
+        command: Box<Command>,
+    },
+    /// Approves or rejects a proposal.
+    Decide {
+        id: u64,
+        /// The proposal's configuration, on which the user needs the right to write.
+        key: Key,
+        user: String,
+        is_approved: bool,
+    },
 }
 
-impl Resource for Command {
-    fn scope(&self) -> Scope<'_> {
+impl Command {
+    /// Returns the configuration that this command changes directly, without an approval.
+    pub fn changed_key(&self) -> Option<&Key> {
         match self {
             Self::Publish(Publish { key, .. })
             | Self::Import(Import { key, .. })
             | Self::Remove { key, .. }
             | Self::Rollback { key, .. }
             | Self::Widen { key, .. }
-            | Self::Promote { key, .. } => key.scope(),
-            Self::Users(_) | Self::Tick | Self::Restored { .. } => Scope::Users,
+            | Self::Promote { key, .. } => Some(key),
+            Self::If { command, .. } => command.changed_key(),
+            Self::Users(_)
+            | Self::Tick
+            | Self::Restored { .. }
+            | Self::Protect { .. }
+            | Self::Propose { .. }
+            | Self::Decide { .. } => None,
         }
+    }
+
+    /// Returns the command inside any condition or proposal.
+    pub(crate) fn innermost(&self) -> &Self {
+        match self {
+            Self::If { command, .. } | Self::Propose { command, .. } => command.innermost(),
+            command => command,
+        }
+    }
+
+    /// Like [`Self::innermost`], for changing the command.
+    pub(crate) fn innermost_mut(&mut self) -> &mut Self {
+        match self {
+            Self::If { command, .. } | Self::Propose { command, .. } => command.innermost_mut(),
+            command => command,
+        }
+    }
+
+    /// Returns the values that the command stores. They are not part of its JSON.
+    pub(super) fn contents_mut(&mut self) -> Vec<&mut Arc<str>> {
+        match self.innermost_mut() {
+            Self::Publish(publish) => vec![&mut publish.content],
+            Self::Import(import) => {
+                let releases = import.releases.iter_mut();
+                releases.map(|release| &mut release.content).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the name of the command's effect, as the admin API and the logs use it.
+    pub fn action(&self) -> &'static str {
+        match self {
+            Self::Publish(_) => "publish",
+            Self::Import(_) => "import",
+            Self::Remove { gray: None, .. } => "remove",
+            Self::Remove { .. } => "halt",
+            Self::Rollback { .. } => "rollback",
+            Self::Widen { .. } => "rollout",
+            Self::Promote { .. } => "promote",
+            Self::If { command, .. } => command.action(),
+            Self::Propose { .. } => "propose",
+            Self::Decide { is_approved, .. } if *is_approved => "approve",
+            Self::Decide { .. } => "reject",
+            Self::Protect { .. } => "protect",
+            Self::Users(_) | Self::Tick | Self::Restored { .. } => "maintain",
+        }
+    }
+
+    /// Returns the configuration that the command changes, proposes to change, or decides on.
+    pub(crate) fn concerned_key(&self) -> Option<&Key> {
+        match self.innermost() {
+            Self::Decide { key, .. } => Some(key),
+            command => command.changed_key(),
+        }
+    }
+}
+
+impl Resource for Command {
+    fn scope(&self) -> Scope<'_> {
+        // Commands without a configuration need an administrator.
+        self.concerned_key().map_or(Scope::Users, Key::scope)
     }
 }
 
@@ -106,6 +200,24 @@ pub enum Rejection {
     /// The name of a new user is in use. Only [`UserChange::Create`] has this result.
     #[error("user {0:?} already exists")]
     UserExists(String),
+    /// The object does not have the version that the author of a change has seen.
+    #[error("the object was changed in the meantime: read it again, and repeat the change")]
+    Outdated,
+    /// The named namespace accepts only approved changes.
+    #[error(
+        "namespace {0} is protected: a second user must approve each change. Propose it in the \
+         console, or with `diwan config --propose`"
+    )]
+    Protected(String),
+    /// The author of a proposal tried to approve it.
+    #[error("another user than its author must approve a proposal")]
+    OwnProposal,
+    /// The proposal was approved or rejected before.
+    #[error("the proposal has already been decided")]
+    AlreadyDecided,
+    /// The author's undecided proposals have reached their limit.
+    #[error("the author has too many undecided proposals: approve or reject some first")]
+    TooManyProposals,
 }
 
 impl From<UserError> for Rejection {

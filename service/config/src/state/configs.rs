@@ -12,8 +12,8 @@ use diwan_storage_service_host::{Context, Ended, Output, Service, State, json};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Client, Command, CommandResult, Deletion, GrayRelease, Key, Publish, Rejection, Release, entry,
-    md5_of, snapshot,
+    Approvals, Client, Command, CommandResult, Decision, Deletion, GrayRelease, Key, Publish,
+    Rejection, Release, entry, md5_of, snapshot,
 };
 
 /// Number of earlier releases kept per configuration for rollback. Older releases move to the
@@ -33,6 +33,9 @@ const SESSIONS_SINCE: u32 = 4;
 const DELETIONS_SINCE: u32 = 4;
 /// From this version of the log on, it has imports, and publishes that keep metadata.
 const IMPORTS_SINCE: u32 = 5;
+/// From this version of the log on, it has approvals, conditions, and grants of single sign-on
+/// groups.
+const APPROVALS_SINCE: u32 = 5;
 /// From this version of the log on, the state and its snapshots record the version.
 const VERSION_RECORDED_SINCE: u32 = 5;
 
@@ -64,6 +67,12 @@ impl Item {
         });
         let gray = grays.min_by_key(|gray| gray.audience.rank());
         gray.map(|gray| &gray.release).or(self.live.as_ref())
+    }
+
+    /// Returns the version for [`Command::If`]. A deleted configuration counts as absent.
+    pub fn version(&self) -> u64 {
+        let has_value = self.live.is_some() || !self.grays.is_empty();
+        if has_value { self.revision } else { 0 }
     }
 
     /// Returns the release whose metadata a publish keeps: the gray release that it replaces, or
@@ -100,6 +109,7 @@ pub struct Configs {
     /// that time.
     pub(super) removed: VecDeque<(u64, Key)>,
     pub(super) users: Arc<Users>,
+    pub(super) approvals: Arc<Approvals>,
     /// Whether all nodes can read the snapshot format that stores identical values only once.
     pub(super) deduplicates_values: bool,
     /// The log's version at the last command, or 0 if that is below `VERSION_RECORDED_SINCE`.
@@ -115,6 +125,32 @@ impl Configs {
     /// Returns true once every node supports [`Command::Import`] and passwords with bcrypt hashes.
     pub fn supports_imports(&self) -> bool {
         self.log_version >= IMPORTS_SINCE
+    }
+
+    /// Returns true once every node supports approvals, [`Command::If`], the grants of single
+    /// sign-on groups, and access keys with a user's rights.
+    pub fn supports_approvals(&self) -> bool {
+        self.log_version >= APPROVALS_SINCE
+    }
+
+    /// Fails unless the object that `command` changes has the version `expected`.
+    ///
+    /// # Errors
+    /// [`Rejection::Outdated`].
+    pub fn check_version(&self, command: &Command, expected: u64) -> Result<(), Rejection> {
+        let version = match command.innermost() {
+            Command::Users(change) => self.users.version_of_subject(change),
+            _ => {
+                let item = command.changed_key().and_then(|key| self.item(key));
+                item.map_or(0, |item| item.version())
+            }
+        };
+
+        if version == expected {
+            Ok(())
+        } else {
+            Err(Rejection::Outdated)
+        }
     }
 
     /// Returns the users, grants and access keys.
@@ -141,6 +177,91 @@ impl Configs {
     /// Returns the first key that is not less than `key`.
     pub fn first_key_from(&self, key: &Key) -> Option<&Key> {
         Some(self.items.range(key..).next()?.0)
+    }
+
+    /// Applies a command, whether or not its namespace is protected.
+    pub(super) fn execute(
+        &mut self,
+        context: Context,
+        command: Command,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        match command {
+            Command::Publish(publish) => self.publish(context, publish, output),
+            Command::Import(import) => self.import(context, import, output),
+            Command::Remove { key, gray } => self.remove(context, key, gray, output),
+            Command::Rollback {
+                key,
+                number,
+                author,
+            } => self.roll_back(context, key, number, author, output),
+            Command::Widen {
+                key,
+                gray,
+                audience,
+            } => self.modify_item(
+                key,
+                &format!("gray release {gray:?}"),
+                output,
+                |_, item, _, _| {
+                    let gray = item.grays.get_mut(&gray);
+                    gray.map(|gray| gray.audience = audience).is_some()
+                },
+            ),
+            Command::Promote { key, gray } => self.modify_item(
+                key,
+                &format!("gray release {gray:?}"),
+                output,
+                |key, item, _, output| {
+                    let gray = item.grays.remove(&gray);
+                    let release = gray.map(|gray| gray.release);
+                    let exists = release.is_some();
+                    if exists {
+                        replace_live_release(key, item, release, output);
+                    }
+                    exists
+                },
+            ),
+            Command::Users(change) => {
+                Arc::make_mut(&mut self.users).apply(change, context.date_ms() / 1_000)?;
+                self.revision += 1;
+                Ok(self.revision)
+            }
+            Command::If { version, command } => {
+                self.check_version(&command, version)?;
+                self.execute(context, *command, output)
+            }
+            Command::Protect {
+                namespace,
+                is_protected,
+            } => Ok(self.set_protection(namespace, is_protected)),
+            Command::Propose { author, command } => self.propose(context, author, *command),
+            Command::Decide {
+                id,
+                key,
+                user,
+                is_approved,
+            } => {
+                let decision = Decision {
+                    user,
+                    at_ms: context.date_ms(),
+                    is_approved,
+                };
+                self.decide(context, (id, &key), decision, output)
+            }
+            Command::Tick => Ok(self.revision),
+            Command::Restored { wall_ms } => {
+                // Apollo clients refetch only when they see a revision higher than their own. The
+                // wall time in milliseconds exceeds every revision issued before the restore,
+                // because no cluster has averaged one change per millisecond.
+                self.revision = self.revision.max(wall_ms);
+                for item in Arc::make_mut(&mut self.items).values_mut() {
+                    self.revision += 1;
+                    Arc::make_mut(item).revision = self.revision;
+                }
+                Ok(self.revision)
+            }
+        }
     }
 
     /// Creates a release as the live value or as a named gray release, and returns its revision.
@@ -413,60 +534,8 @@ impl Service for Configs {
             Arc::make_mut(&mut self.users).set_upgraded();
         }
 
-        match command {
-            Command::Publish(publish) => self.publish(context, publish, output),
-            Command::Import(import) => self.import(context, import, output),
-            Command::Remove { key, gray } => self.remove(context, key, gray, output),
-            Command::Rollback {
-                key,
-                number,
-                author,
-            } => self.roll_back(context, key, number, author, output),
-            Command::Widen {
-                key,
-                gray,
-                audience,
-            } => self.modify_item(
-                key,
-                &format!("gray release {gray:?}"),
-                output,
-                |_, item, _, _| {
-                    let gray = item.grays.get_mut(&gray);
-                    gray.map(|gray| gray.audience = audience).is_some()
-                },
-            ),
-            Command::Promote { key, gray } => self.modify_item(
-                key,
-                &format!("gray release {gray:?}"),
-                output,
-                |key, item, _, output| {
-                    let gray = item.grays.remove(&gray);
-                    let release = gray.map(|gray| gray.release);
-                    let exists = release.is_some();
-                    if exists {
-                        replace_live_release(key, item, release, output);
-                    }
-                    exists
-                },
-            ),
-            Command::Users(change) => {
-                Arc::make_mut(&mut self.users).apply(change, context.date_ms() / 1_000)?;
-                self.revision += 1;
-                Ok(self.revision)
-            }
-            Command::Tick => Ok(self.revision),
-            Command::Restored { wall_ms } => {
-                // Apollo clients refetch only when they see a revision higher than their own. The
-                // wall time in milliseconds exceeds every revision issued before the restore,
-                // because no cluster has averaged one change per millisecond.
-                self.revision = self.revision.max(wall_ms);
-                for item in Arc::make_mut(&mut self.items).values_mut() {
-                    self.revision += 1;
-                    Arc::make_mut(item).revision = self.revision;
-                }
-                Ok(self.revision)
-            }
-        }
+        self.approvals.check_direct_change(&command)?;
+        self.execute(context, command, output)
     }
 
     fn due(&self) -> Option<LogTime> {

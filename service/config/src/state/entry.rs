@@ -15,7 +15,7 @@ pub(super) fn encode_commands(commands: &[Command]) -> Bytes {
     // Writing to a `Vec` cannot fail.
     let _ = write_part(&mut out, &serde_json::to_vec(commands).unwrap_or_default());
     for command in commands {
-        match command {
+        match command.innermost() {
             Command::Publish(publish) => _ = write_part(&mut out, publish.content.as_bytes()),
             Command::Import(import) => {
                 for release in &import.releases {
@@ -33,16 +33,8 @@ pub(super) fn encode_commands(commands: &[Command]) -> Bytes {
 pub(super) fn decode_commands(mut entry: &[u8]) -> io::Result<Vec<Command>> {
     let json = read_part(&mut entry)?.unwrap_or_default();
     let mut commands: Vec<Command> = serde_json::from_slice(&json)?;
-    for command in &mut commands {
-        match command {
-            Command::Publish(publish) => publish.content = read_text(&mut entry)?,
-            Command::Import(import) => {
-                for release in &mut import.releases {
-                    release.content = read_text(&mut entry)?;
-                }
-            }
-            _ => {}
-        }
+    for content in commands.iter_mut().flat_map(Command::contents_mut) {
+        *content = read_text(&mut entry)?;
     }
     Ok(commands)
 }

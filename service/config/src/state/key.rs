@@ -76,6 +76,14 @@ impl Key {
             data_id: data_id.to_owned(),
         })
     }
+
+    /// Returns the namespace as users name it.
+    pub fn namespace_id(&self) -> &str {
+        match &*self.namespace {
+            "" => "public",
+            namespace => namespace,
+        }
+    }
 }
 
 impl Resource for Key {
@@ -110,10 +118,7 @@ fn validate_key_part(part: &'static str, text: &str, length_max: usize) -> Resul
 /// Formats the key as `namespace/group/data-id`, the form that `diwan config` and the archive use.
 impl fmt::Display for Key {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let namespace = match &*self.namespace {
-            "" => "public",
-            namespace => namespace,
-        };
+        let namespace = self.namespace_id();
         write!(out, "{namespace}/{}/{}", self.group, self.data_id)
     }
 }

@@ -1,5 +1,6 @@
 //! The replicated state machine that stores all configurations.
 
+mod approvals;
 mod command;
 mod configs;
 mod entry;
@@ -8,6 +9,7 @@ mod key;
 mod release;
 mod snapshot;
 
+pub use approvals::{Approvals, Decision, Proposal};
 pub use command::{Command, CommandResult, Publish, Rejection};
 pub use configs::{Configs, GRAYS_MAX, Item, RELEASES_KEPT};
 pub use import::{Import, PastRelease};

@@ -12,13 +12,14 @@ use diwan_core_auth::Users;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{read_part, read_text, write_part};
-use super::{Configs, Item, Key};
+use super::{Approvals, Configs, Item, Key};
 
 /// The fifth element of the header, which exists from log version 5 on.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct HeaderExtension {
     log_version: u32,
+    approvals: Arc<Approvals>,
 }
 
 pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Result<()> {
@@ -26,6 +27,7 @@ pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Resu
     let header = if configs.log_version > 0 {
         let extension = HeaderExtension {
             log_version: configs.log_version,
+            approvals: configs.approvals.clone(),
         };
         serde_json::to_vec(&(header.0, header.1, header.2, true, extension))?
     } else if configs.deduplicates_values {
@@ -122,5 +124,6 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
         users,
         deduplicates_values: has_indexes,
         log_version: extension.log_version,
+        approvals: extension.approvals,
     })
 }

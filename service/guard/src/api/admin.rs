@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use axum::{Json, Router};
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::quota::{
     FlowSettings, GuardedQuery, NamespaceLimits, NamespaceRules, PutRules, PutRulesQuery,
     QuotaPeer, QuotaStatus, RecordedCalls, RecordedResource, RollbackRules, RuleMetrics, RuleSet,
@@ -59,6 +60,20 @@ impl From<ChangeError> for ApiError {
             _ => response,
         }
     }
+}
+
+/// Returns the application in the request's path, if the caller may read its rules.
+pub(super) fn readable_application(call: &ApiRequest) -> Result<&str, ApiError> {
+    let app = call.path_parameter("namespace");
+    call.extension::<Principal>()?.read(Scope::Rules(app))?;
+    Ok(app)
+}
+
+/// Returns the application in the request's path, if the caller may change its rules.
+pub(super) fn writable_application(call: &ApiRequest) -> Result<&str, ApiError> {
+    let app = call.path_parameter("namespace");
+    call.extension::<Principal>()?.write(Scope::Rules(app))?;
+    Ok(app)
 }
 
 /// Reports the leader, each namespace's limits, the other nodes, the leases and this node's totals.
@@ -174,10 +189,11 @@ pub(super) fn find_rules(quota: &Quota, name: &str) -> Option<NamespaceRules<Rul
 }
 
 async fn list_rules(quota: Quota, call: ApiRequest) -> Result<Response, ApiError> {
+    let caller = call.extension::<Principal>()?;
     let query = call.list_query()?;
     let mut names: Vec<String> =
         quota.with_rules(|quotas| quotas.namespaces().keys().cloned().collect());
-    names.retain(|name| query.matches(name));
+    names.retain(|name| query.matches(name) && caller.may_read(&Scope::Rules(name)));
     let page = query.page(names);
     let rules_by_namespace = page
         .items
@@ -190,7 +206,7 @@ async fn list_rules(quota: Quota, call: ApiRequest) -> Result<Response, ApiError
 }
 
 async fn get_rules(quota: Quota, call: ApiRequest) -> Reply<NamespaceRules<RuleText>> {
-    let namespace = call.path_parameter("namespace");
+    let namespace = readable_application(&call)?;
     let not_found = || {
         ApiError::not_found(format!("namespace {namespace} has no rules"))
             .with_missing_object("application", namespace)
@@ -223,8 +239,8 @@ pub(super) async fn require_upgrade(quota: &Quota) -> Result<(), ApiError> {
 
 /// Replaces a namespace's rules. All rules are validated before any is changed.
 async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
+    let namespace = writable_application(&call)?;
     let request = parse_json_object::<PutRules>(&call)?;
-    let namespace = call.path_parameter("namespace");
     let PutRulesQuery {
         expected_revision,
         strict,
@@ -296,7 +312,7 @@ async fn roll_back_rules(quota: Quota, call: ApiRequest) -> Reply<Revision> {
     // revision.
     let RollbackRules { revision } = parse_json_object(&call).unwrap_or_default();
     let command = Command::Rollback {
-        namespace: call.path_parameter("namespace").to_owned(),
+        namespace: writable_application(&call)?.to_owned(),
         revision,
     };
     let revision = quota.submit_change(command).await?;
@@ -310,6 +326,7 @@ async fn list_guarded_resources(quota: Quota, call: ApiRequest) -> Result<Respon
     }
 
     let query = call.list_query()?;
+    let caller = call.extension::<Principal>()?;
     let filter = call.query::<GuardedQuery>()?;
     let mut resources = quota.guarded_resources(filter.app.as_deref()).await;
     resources.retain(|report| {
@@ -322,9 +339,8 @@ async fn list_guarded_resources(quota: Quota, call: ApiRequest) -> Result<Respon
     });
 
     resources.retain(|report| {
-        identifying_names(report)
-            .iter()
-            .any(|name| query.matches(name))
+        let names @ [app, ..] = identifying_names(report);
+        caller.may_read(&Scope::Rules(app)) && names.iter().any(|name| query.matches(name))
     });
     resources.sort_by(|report, other_report| {
         identifying_names(report).cmp(&identifying_names(other_report))
@@ -349,13 +365,14 @@ async fn fetch_recorded_calls(quota: Quota, call: ApiRequest) -> Reply<Vec<Recor
 
 async fn list_applications(quota: Quota, call: ApiRequest) -> Result<Response, ApiError> {
     let query = call.list_query()?;
-    let page = query.page(matching_applications(&quota, &query).await);
+    let page = query.page(matching_applications(&quota, call.extension()?, &query).await);
     Ok(with_total(page.items, page.total))
 }
 
-/// Returns the registered processes that match `query`, sorted by address.
+/// Returns the registered processes that `caller` may read and that match `query`, by address.
 pub(super) async fn matching_applications(
     quota: &Quota,
+    caller: &Principal,
     query: &ListQuery,
 ) -> Vec<SentinelApplication> {
     let now_ms = now_ms();
@@ -363,6 +380,7 @@ pub(super) async fn matching_applications(
     applications.retain(|(application, _)| {
         query.matches(&application.app) || query.matches(&application.ip.to_string())
     });
+    applications.retain(|(application, _)| caller.may_read(&Scope::Rules(&application.app)));
     applications.sort_unstable_by_key(|(application, _)| (application.ip, application.port));
 
     let mut deliveries = quota.delivery_statuses().await;

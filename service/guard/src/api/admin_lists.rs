@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use axum::Json;
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::quota::{
     ApplicationRules, GuardedQuery, GuardedResource, ResourceList, SentinelApplication,
 };
@@ -66,9 +67,11 @@ pub(super) async fn list_resources(quota: Quota, call: ApiRequest) -> Reply<Reso
     ];
 
     let query = call.list_query()?;
+    let caller = call.extension::<Principal>()?;
     let GuardedQuery { app, .. } = call.query()?;
     let reports = quota.guarded_resources(app.as_deref()).await.into_iter();
     let mut resources = sum_by_resource(reports.flat_map(serde_json::from_value));
+    resources.retain(|resource| caller.may_read(&Scope::Rules(&resource.app)));
 
     let mut applications = Vec::from_iter(resources.iter().map(|resource| resource.app.clone()));
     applications.dedup();
@@ -93,7 +96,7 @@ pub(super) async fn list_machines(
         ("address", |_| 0.into()),
         ("version", |application| application.version.as_str().into()),
     ];
-    let applications = matching_applications(&quota, &call.list_query()?).await;
+    let applications = matching_applications(&quota, call.extension()?, &call.list_query()?).await;
     Ok(Json(call.sorted_page(applications, &FIELDS)?.into()))
 }
 
@@ -107,9 +110,11 @@ pub(super) async fn list_rule_sets(
     ];
 
     let query = call.list_query()?;
+    let caller = call.extension::<Principal>()?;
     let namespaces = quota.with_rules(|quotas| {
         let namespaces = quotas.namespaces().iter();
-        let matches = namespaces.filter(|(name, _)| query.matches(name));
+        let matches = namespaces
+            .filter(|(name, _)| query.matches(name) && caller.may_read(&Scope::Rules(name)));
         matches
             .map(|(name, entry)| (name.clone(), entry.changed_ms))
             .collect()

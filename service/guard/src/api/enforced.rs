@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::admin::require_upgrade;
+use super::admin::{readable_application, require_upgrade, writable_application};
 use super::delivery::{RulesByKind, enforced_rules};
 use super::{ChangeError, Quota, SUBMIT_TIMEOUT, try_rules};
 use crate::command_centre::CommandCentre;
@@ -79,7 +79,7 @@ pub(super) async fn list_enforced_rules(
 ) -> Reply<Rows<InstanceRules>> {
     let query = call.list_query()?;
     let query = query.with_limit_bounds(INSTANCES_MAX, INSTANCES_MAX);
-    let mut addresses = quota.instance_addresses(call.path_parameter("namespace"));
+    let mut addresses = quota.instance_addresses(readable_application(&call)?);
     addresses.retain(|address| query.matches(&address.to_string()));
     let page = query.page(addresses);
 
@@ -216,7 +216,7 @@ async fn with_added_rules(
 }
 
 pub(super) async fn add_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
-    let app = call.path_parameter("namespace");
+    let app = writable_application(&call)?;
     let AddRulesQuery { take_over } = call.query()?;
     let added = RuleLists::read(&call.json()?, None).map_err(ApiError::invalid)?;
     try_rules::validate_local_rules(&call, &added.clone().into_json())?;

@@ -8,9 +8,10 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use diwan_core_auth::{
-    AuthError, Authenticator, LOCAL_ONLY, Login, Role, bearer_token, constant_time_eq,
+    AuthError, Authenticator, LOCAL_ONLY, Login, Principal, Role, bearer_token, constant_time_eq,
     json_rejection, reject_foreign_pages,
 };
+use diwan_wire_admin::routes::declared_access;
 
 use super::TOKEN_HEADER;
 
@@ -46,11 +47,12 @@ impl JobAccess {
 
 async fn authorize_request(
     State(access): State<JobAccess>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
     if access.has_token(request.headers()) {
         if access.token_manages_jobs {
+            request.extensions_mut().insert(Principal::unrestricted());
             return next.run(request).await;
         }
         let message = "the executors' token may not manage jobs (job.token_manages_jobs = false); \
@@ -63,9 +65,11 @@ async fn authorize_request(
         return json_rejection(StatusCode::UNAUTHORIZED, "invalid access token");
     }
 
-    let role = Role::for_method(request.method());
+    let method = request.method();
+    let needed_access = declared_access(method.as_str(), request.uri().path());
+    let needed_access = needed_access.unwrap_or(Role::for_method(method).into());
     access
         .login
-        .admit(role, json_rejection, request, next)
+        .admit(needed_access, json_rejection, request, next)
         .await
 }

@@ -3,11 +3,13 @@
 mod dead_letters;
 mod groups;
 mod messages;
+mod permissions;
 mod search;
 mod tier;
 mod update;
 
 use axum::{Json, Router};
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::mq::{
     PutTopic, Topic, TopicDetails, TopicList, TopicQuery, TopicQueue, TopicSettings,
 };
@@ -18,6 +20,7 @@ use diwan_wire_rocketmq::check_topic;
 
 use super::{ChangeError, MessageLog, system_topics};
 use crate::state::{Broker, Command, RETENTION_ATTRIBUTE, Rejection, TopicConfig};
+use permissions::{readable_topic, writable_topic};
 
 const HOUR_MS: u64 = 3_600_000;
 const SORT_FIELDS: [&str; 4] = ["name", "queues", "messages", "type"];
@@ -104,6 +107,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
     }
 
     let query = call.list_query()?;
+    let caller = call.extension::<Principal>()?.clone();
     let topic_query = call.query::<TopicQuery>()?;
     let order = SortOrder::parse(&topic_query.sort, &SORT_FIELDS)?;
 
@@ -114,6 +118,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
             topic_query.system.is_none_or(|system| system == is_system)
                 && !system_topics::is_unused(topic)
                 && query.matches(name)
+                && caller.may_read(&Scope::Topic(name))
         });
 
         let mut rows: Vec<Row<'_>> = matching_topics
@@ -176,7 +181,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
 
 /// Returns a topic's configuration in the first log that has it, and its queues in all logs.
 async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails> {
-    let name = call.path_parameter("topic");
+    let name = readable_topic(&call)?;
     let mut config = None;
     let mut queues = Vec::new();
 
@@ -248,7 +253,7 @@ fn changed_topic(name: &str, existing: Option<TopicConfig>, request: &PutTopic) 
 
 /// Creates or updates a topic in every log. Settings that the request omits keep their values.
 async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
-    let name = call.path_parameter("topic");
+    let name = writable_topic(&call)?;
     check_topic(name).map_err(|error| ApiError::invalid_name("topic", error))?;
     let request: PutTopic = call.json_or_default()?;
 
@@ -284,7 +289,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
 }
 
 async fn delete_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
-    let topic = call.path_parameter("topic");
+    let topic = writable_topic(&call)?;
     let mut result = Err(ApiError::missing("topic", topic));
     for log in messages.all_logs() {
         match log.submit(Command::DeleteTopic(topic.into())).await {

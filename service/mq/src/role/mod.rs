@@ -410,7 +410,7 @@ async fn sync_access_keys(authenticator: Authenticator, keys: Users) {
     let store = authenticator.store().await;
     loop {
         let users = store.users();
-        if let Err(why) = keys.set_runtime_keys(users.message_keys().clone()) {
+        if let Err(why) = keys.set_runtime_keys(users.queue_keys()) {
             tracing::error!(
                 why = why.to_string(),
                 "the new access keys are invalid; keeping the previous ones"

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::{Json, Router};
-use diwan_core_auth::Principal;
+use diwan_core_auth::{Principal, Role};
 use diwan_wire_admin::registry::{
     AddKey, ByNode, ClientQuery, DiffQuery, Difference, DifferenceList, GuardRelease, InstanceList,
     KeyAdded, KeyQuery, KeyRemoved, NodeLists, NodeResult, OfflineList, PushSwitch, PushView,
@@ -162,9 +162,9 @@ async fn list_services(http: RegistryHttp, call: ApiRequest) -> Reply<ServiceLis
         .list_query()?
         .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
 
-    // A viewer that is limited to namespaces needs the full list, because the limit applies after
-    // filtering.
-    let needs_all = query.count || caller.namespaces().next().is_some();
+    // A caller who may read only some services needs the full list, because the limit applies
+    // after filtering.
+    let needs_all = query.count || caller.require(Role::Viewer).is_err();
     let limit = if needs_all { usize::MAX } else { query.end() };
     let request = AdminRequest::Services(query.contains.clone(), limit);
     let responses = if everywhere {

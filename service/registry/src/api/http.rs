@@ -62,7 +62,7 @@ async fn require_operator(
     };
     operators
         .login
-        .admit(Role::Operator, reject, request, next)
+        .admit(Role::Operator.into(), reject, request, next)
         .await
 }
 

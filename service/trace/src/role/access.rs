@@ -69,7 +69,7 @@ async fn check_access(State(access): State<PortAccess>, request: Request, next: 
         }
         return access
             .readers
-            .admit(Role::Viewer, json_rejection, request, next)
+            .admit(Role::Viewer.into(), json_rejection, request, next)
             .await;
     }
 

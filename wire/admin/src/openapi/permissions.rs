@@ -1,6 +1,6 @@
 //! Generates the admin API's tables in `docs/permissions.md`.
 
-use crate::routes::{Access, Route, all_routes};
+use crate::routes::{Access, GrantKind, Route, all_routes};
 
 const TABLE_HEADER: &str = "| request | permission |\n|---|---|\n";
 
@@ -14,15 +14,24 @@ fn section_heading(route: &Route) -> &'static str {
     }
 }
 
-fn permission_name(access: Access) -> &'static str {
+fn permission_name(access: Access) -> String {
+    let with_kind = |verb: &str, kind: GrantKind| format!("{verb} {kind:?}").to_lowercase();
+
     match access {
-        Access::Public => "none",
-        Access::Login => "login",
-        Access::AnyRole => "any role",
-        Access::NamespaceViewer => "namespace viewer",
-        Access::Viewer => "viewer",
-        Access::Operator => "operator",
-        Access::Admin => "admin",
+        Access::Public => "none".to_owned(),
+        Access::Login => "login".to_owned(),
+        Access::AnyRight => "any right".to_owned(),
+        Access::AnyRole => "any role".to_owned(),
+        // These are the permissions of Nacos' ports.
+        Access::Read(GrantKind::Namespaces) => "read".to_owned(),
+        Access::Write(GrantKind::Namespaces) => "write".to_owned(),
+        Access::ReadSome(kind) => with_kind("read some", kind),
+        Access::Read(kind) => with_kind("read", kind),
+        Access::WriteSome(kind) => with_kind("write some", kind),
+        Access::Write(kind) => with_kind("write", kind),
+        Access::Viewer => "viewer".to_owned(),
+        Access::Operator => "operator".to_owned(),
+        Access::Admin => "admin".to_owned(),
     }
 }
 

@@ -4,23 +4,23 @@
 use crate::{Empty, Period, job::*};
 
 routes! {
-    LIST_JOBS: Get "/job/v1/jobs", Viewer,
+    LIST_JOBS: Get "/job/v1/jobs", ReadSome(Jobs),
         "List jobs",
         [.query::<JobQuery>().list().returns::<JobList>()];
 
-    GET_JOB: Get "/job/v1/jobs/{name}", Viewer,
+    GET_JOB: Get "/job/v1/jobs/{name}", Read(Jobs),
         "Show a job",
         [.returns::<Job>()];
 
-    PUT_JOB: Put "/job/v1/jobs/{name}", Operator,
+    PUT_JOB: Put "/job/v1/jobs/{name}", Write(Jobs),
         "Create or replace a job",
         [.query::<PutJobQuery>().body::<JobSpec>().returns::<Job>()];
 
-    REMOVE_JOB: Delete "/job/v1/jobs/{name}", Operator,
+    REMOVE_JOB: Delete "/job/v1/jobs/{name}", Write(Jobs),
         "Delete a job",
         [.returns::<Empty>()];
 
-    ACT_ON_JOB: Post "/job/v1/jobs/{name}/{action}", Operator,
+    ACT_ON_JOB: Post "/job/v1/jobs/{name}/{action}", Write(Jobs),
         "Pause, resume, trigger or kill a job",
         [
             .choices(&["pause", "resume", "trigger", "kill"])
@@ -30,15 +30,15 @@ routes! {
             .returns::<Killed>()
         ];
 
-    EXPLAIN_DUE_TIME: Get "/job/v1/jobs/{name}/why", Viewer,
+    EXPLAIN_DUE_TIME: Get "/job/v1/jobs/{name}/why", Read(Jobs),
         "Explain why a job did or did not run at a given time",
         [.query::<WhyQuery>().returns::<Explanation>()];
 
-    LIST_SCRIPTS: Get "/job/v1/jobs/{name}/scripts", Viewer,
+    LIST_SCRIPTS: Get "/job/v1/jobs/{name}/scripts", Read(Jobs),
         "List the last ten scripts of a job",
         [.list().returns::<ScriptList>()];
 
-    LIST_WORKFLOW_VERSIONS: Get "/job/v1/jobs/{name}/versions", Viewer,
+    LIST_WORKFLOW_VERSIONS: Get "/job/v1/jobs/{name}/versions", Read(Jobs),
         "List the last ten versions of a workflow's steps",
         [.list().returns::<WorkflowVersionList>()];
 
@@ -46,27 +46,27 @@ routes! {
         "Pause or resume all jobs",
         [.choices(&["pause", "resume"]).body::<AllJobs>().returns::<AllJobsChanged>()];
 
-    LIST_RUNS: Get "/job/v1/runs", Viewer,
+    LIST_RUNS: Get "/job/v1/runs", ReadSome(Jobs),
         "List runs",
         [.query::<RunQuery>().query::<Period>().list().returns::<RunList>()];
 
-    GET_RUN: Get "/job/v1/runs/{id}", Viewer,
+    GET_RUN: Get "/job/v1/runs/{id}", Read(Jobs),
         "Show a run",
         [.returns::<Run>()];
 
-    GET_RUN_LOG: Get "/job/v1/runs/{id}/log", Viewer,
+    GET_RUN_LOG: Get "/job/v1/runs/{id}/log", Read(Jobs),
         "Read the log of a run from its executor",
         [.query::<RunLogQuery>().returns::<RunLog>()];
 
-    KILL_SINGLE_RUN: Post "/job/v1/runs/{id}/kill", Operator,
+    KILL_SINGLE_RUN: Post "/job/v1/runs/{id}/kill", Write(Jobs),
         "Kill a run",
         [.returns::<Killed>()];
 
-    GET_WORKFLOW_RUN: Get "/job/v1/runs/{id}/steps", Viewer,
+    GET_WORKFLOW_RUN: Get "/job/v1/runs/{id}/steps", Read(Jobs),
         "Show the steps of a workflow's run",
         [.returns::<WorkflowRun>()];
 
-    ACT_ON_STEP: Post "/job/v1/runs/{id}/steps/{step}/{action}", Operator,
+    ACT_ON_STEP: Post "/job/v1/runs/{id}/steps/{step}/{action}", Write(Jobs),
         "Approve, reject, retry or skip a step",
         [
             .choices(&["approve", "reject", "retry", "skip"])
@@ -74,11 +74,11 @@ routes! {
             .returns::<WorkflowRun>()
         ];
 
-    RESUME_WORKFLOW_RUN: Post "/job/v1/runs/{id}/resume", Operator,
+    RESUME_WORKFLOW_RUN: Post "/job/v1/runs/{id}/resume", Write(Jobs),
         "Resume a workflow's run from its failed steps",
         [.returns::<WorkflowRun>()];
 
-    GET_DUE_TIMES: Get "/job/v1/schedule", Viewer,
+    GET_DUE_TIMES: Get "/job/v1/schedule", ReadSome(Jobs),
         "Compute the next due times of a schedule",
         [.query::<JobSchedule>().returns::<DueTimes>()];
 
@@ -86,7 +86,7 @@ routes! {
         "Read the jobs in a dump of XXL-JOB's database",
         [.query::<DumpQuery>().body_media("application/sql").returns::<DumpedJobs>()];
 
-    LIST_EXECUTORS: Get "/job/v1/executors", Viewer,
+    LIST_EXECUTORS: Get "/job/v1/executors", ReadSome(Jobs),
         "List executors",
         [.list().returns::<ExecutorList>()];
 
@@ -94,7 +94,7 @@ routes! {
         "Import jobs and executor groups atomically",
         [.query::<JobImportQuery>().body::<JobImport>().returns::<JobImportResult>()];
 
-    LIST_GROUPS: Get "/job/v1/groups", Viewer,
+    LIST_GROUPS: Get "/job/v1/groups", ReadSome(Jobs),
         "List executor groups",
         [.list().returns::<ExecutorGroupList>()];
 

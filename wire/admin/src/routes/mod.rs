@@ -7,13 +7,16 @@
 /// Declares the routes of an area. Each entry has the name of its constant, the [`Method`], the
 /// path, the [`Access`], a summary, and the calls that describe its types in the OpenAPI document.
 macro_rules! routes {
-    ($($name:ident: $method:ident $path:literal, $access:ident, $summary:literal, [$($types:tt)*];)*) => {
+    ($(
+        $name:ident: $method:ident $path:literal, $access:ident $(($kind:ident))?, $summary:literal,
+        [$($types:tt)*];
+    )*) => {
         $(
             #[doc = $summary]
             pub const $name: super::Route = super::Route {
                 method: super::Method::$method,
                 path: $path,
-                access: super::Access::$access,
+                access: super::Access::$access $((super::GrantKind::$kind))?,
                 summary: $summary,
             };
         )*
@@ -117,18 +120,50 @@ pub enum Access {
     Public,
     /// Every user, even without a role. The console's login must serve the route.
     Login,
-    /// Every user with a role. The handler must omit the data of namespaces that the caller may not
-    /// read.
+    /// Every user with a role or a grant. The handler must omit what the caller may not read.
+    AnyRight,
+    /// Every user with a role.
     AnyRole,
-    /// Every user with a role. The handler must reject a caller who may not read the namespace in
-    /// the path.
-    NamespaceViewer,
+    /// A user who may read some objects of a kind. The handler must omit the others.
+    ReadSome(GrantKind),
+    /// A user who may read the object that the request names. The handler must check that.
+    Read(GrantKind),
     /// A viewer who is not limited to namespaces, an operator or an administrator.
     Viewer,
+    /// A user who may change some objects of a kind. The handler must check each change.
+    WriteSome(GrantKind),
+    /// A user who may change the object that the request names. The handler must check that.
+    Write(GrantKind),
     /// An operator or an administrator.
     Operator,
     /// An administrator.
     Admin,
+}
+
+/// The objects to which a grant gives access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GrantKind {
+    /// The configurations and services of a namespace.
+    Namespaces,
+    /// The jobs and runs of an application.
+    Jobs,
+    /// The traffic rules of an application.
+    Rules,
+    /// Topics and consumer groups.
+    Queue,
+}
+
+/// Returns the access of the route that serves a request. If several routes match, the most
+/// restrictive one applies, so the result does not depend on the router's choice. Routes that the
+/// console's login serves are not considered.
+pub fn declared_access(method: &str, path: &str) -> Option<Access> {
+    let method = if method == "HEAD" { "GET" } else { method };
+
+    all_routes()
+        .filter(|route| route.method.as_str() == method && route.matches_path(path))
+        .map(|route| route.access)
+        .filter(|access| *access > Access::Login)
+        .max()
 }
 
 /// Returns all routes of the admin API.

@@ -7,15 +7,15 @@ use serde_json::Value;
 use crate::{Empty, Period, cluster::*, logs::*, node::*, overview::*, security::*};
 
 routes! {
-    INDEX: Get "/", AnyRole,
+    INDEX: Get "/", AnyRight,
         "Serve the console, or a list of routes as text",
         [.returns_media("text/html").returns_media("text/plain")];
 
-    OPENAPI_DOCUMENT: Get "/openapi.json", AnyRole,
+    OPENAPI_DOCUMENT: Get "/openapi.json", AnyRight,
         "Return this document",
         [.returns::<Value>()];
 
-    CONSOLE_SCRIPT: Get "/console.js", AnyRole,
+    CONSOLE_SCRIPT: Get "/console.js", AnyRight,
         "Serve the console's script",
         [.returns_media("text/javascript")];
 
@@ -23,7 +23,7 @@ routes! {
         "Serve the console's style sheet",
         [.returns_media("text/css")];
 
-    CONSOLE_ASSET: Get "/assets/{file}", AnyRole,
+    CONSOLE_ASSET: Get "/assets/{file}", AnyRight,
         "Serve a file that the console loads on demand",
         [.returns_media("text/javascript").returns_media("text/css")];
 
@@ -51,15 +51,15 @@ routes! {
         "Show the caller's name and role",
         [.returns::<Identity>()];
 
-    CHANGE_PASSWORD: Post "/password", AnyRole,
+    CHANGE_PASSWORD: Post "/password", AnyRight,
         "Change the caller's password",
         [.body::<ChangePassword>().returns::<Empty>()];
 
-    SHOW_OVERVIEW: Get "/overview", AnyRole,
+    SHOW_OVERVIEW: Get "/overview", AnyRight,
         "Show the current problems of all roles",
         [.returns::<Overview>()];
 
-    SEARCH_OBJECTS: Get "/search", AnyRole,
+    SEARCH_OBJECTS: Get "/search", AnyRight,
         "Find objects of all roles by name or ID",
         [.query::<SearchQuery>().returns::<SearchResults>()];
 
@@ -79,7 +79,7 @@ routes! {
         "Change this node's log filter until it restarts",
         [.query::<LogLevelQuery>().returns::<LogLevel>()];
 
-    WATCH_PATHS: Get "/watch", AnyRole,
+    WATCH_PATHS: Get "/watch", AnyRight,
         "Stream the responses of other routes whenever they change",
         [.returns_media("text/event-stream")];
 

@@ -14,15 +14,15 @@ routes! {
         "Show limits, token counts and nodes",
         [.returns::<QuotaStatus>()];
 
-    LIST_APPLICATIONS: Get "/quota/v1/applications", Viewer,
+    LIST_APPLICATIONS: Get "/quota/v1/applications", ReadSome(Rules),
         "List registered Sentinel applications",
         [.bare_list().returns::<Vec<SentinelApplication>>()];
 
-    LIST_GUARDED_RESOURCES: Get "/quota/v1/guarded", Viewer,
+    LIST_GUARDED_RESOURCES: Get "/quota/v1/guarded", ReadSome(Rules),
         "List the resources of all processes",
         [.query::<GuardedQuery>().bare_list().returns::<Vec<GuardedResource>>()];
 
-    LIST_RESOURCES: Get "/quota/v1/resources", Viewer,
+    LIST_RESOURCES: Get "/quota/v1/resources", ReadSome(Rules),
         "List the resources of each application",
         [
             .query::<GuardedQuery>()
@@ -32,11 +32,11 @@ routes! {
             .returns::<ResourceList>()
         ];
 
-    LIST_MACHINES: Get "/quota/v1/machines", Viewer,
+    LIST_MACHINES: Get "/quota/v1/machines", ReadSome(Rules),
         "List the processes of Sentinel applications",
         [.sorted_list().returns::<Rows<SentinelApplication>>()];
 
-    LIST_RULE_SETS: Get "/quota/v1/rule-sets", Viewer,
+    LIST_RULE_SETS: Get "/quota/v1/rule-sets", ReadSome(Rules),
         "List the current rules of each application",
         [.sorted_list().returns::<Rows<ApplicationRules>>()];
 
@@ -48,27 +48,27 @@ routes! {
         "Start recording the calls of a resource",
         [.body::<StartRecording>().returns::<RecordedResource>()];
 
-    LIST_RULES: Get "/quota/v1/rules", Viewer,
+    LIST_RULES: Get "/quota/v1/rules", ReadSome(Rules),
         "List rules by namespace",
         [.bare_list().returns::<BTreeMap<String, NamespaceRules>>()];
 
-    GET_RULES: Get "/quota/v1/rules/{namespace}", Viewer,
+    GET_RULES: Get "/quota/v1/rules/{namespace}", Read(Rules),
         "Show the rules of a namespace",
         [.returns::<NamespaceRules>()];
 
-    PUT_RULES: Put "/quota/v1/rules/{namespace}", Operator,
+    PUT_RULES: Put "/quota/v1/rules/{namespace}", Write(Rules),
         "Replace rules",
         [.query::<PutRulesQuery>().body::<PutRules>().returns::<WrittenRules>()];
 
-    ADD_RULES: Post "/quota/v1/rules/{namespace}/add", Operator,
+    ADD_RULES: Post "/quota/v1/rules/{namespace}/add", Write(Rules),
         "Add local rules, and keep all others",
         [.query::<AddRulesQuery>().body::<Value>().returns::<WrittenRules>()];
 
-    LIST_ENFORCED_RULES: Get "/quota/v1/rules/{namespace}/enforced", Viewer,
+    LIST_ENFORCED_RULES: Get "/quota/v1/rules/{namespace}/enforced", Read(Rules),
         "List the rules that each Java instance enforces",
         [.list().returns::<Rows<InstanceRules>>()];
 
-    CHECK_RULES: Post "/quota/v1/check", Operator,
+    CHECK_RULES: Post "/quota/v1/check", WriteSome(Rules),
         "Check local rules without storing them",
         [.body::<Value>().returns::<RuleCheck>()];
 
@@ -76,7 +76,7 @@ routes! {
         "Apply local rules to recorded calls",
         [.body::<Replay>().returns::<ReplayResult>()];
 
-    ROLL_BACK_RULES: Post "/quota/v1/rules/{namespace}/rollback", Operator,
+    ROLL_BACK_RULES: Post "/quota/v1/rules/{namespace}/rollback", Write(Rules),
         "Restore earlier rules",
         [.body::<RollbackRules>().returns::<Revision>()];
 }

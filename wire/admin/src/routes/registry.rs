@@ -4,19 +4,19 @@
 use crate::{Empty, VersionQuery, catalog::*, proxies::*, registry::*};
 
 routes! {
-    LIST_PROXIES: Get "/registry/v1/proxies", AnyRole,
+    LIST_PROXIES: Get "/registry/v1/proxies", ReadSome(Namespaces),
         "List the managed network proxies",
         [.query::<ProxyQuery>().list().returns::<ProxyStatusList>()];
 
-    LIST_CATALOG_SERVICES: Get "/registry/v1/catalog", AnyRole,
+    LIST_CATALOG_SERVICES: Get "/registry/v1/catalog", ReadSome(Namespaces),
         "List services by namespace and group",
         [.query::<CatalogQuery>().list().returns::<Catalog>()];
 
-    LIST_ENDPOINTS: Get "/registry/v1/endpoints", AnyRole,
+    LIST_ENDPOINTS: Get "/registry/v1/endpoints", ReadSome(Namespaces),
         "List the instances of a service with their weights and health",
         [.query::<ServiceQuery>().list().returns::<EndpointList>()];
 
-    EDIT_ENDPOINT: Put "/registry/v1/endpoints", Operator,
+    EDIT_ENDPOINT: Put "/registry/v1/endpoints", Write(Namespaces),
         "Edit an instance",
         [
             .query::<ServiceQuery>()
@@ -26,11 +26,11 @@ routes! {
             .returns::<Empty>()
         ];
 
-    GET_PROTECTION: Get "/registry/v1/protection", AnyRole,
+    GET_PROTECTION: Get "/registry/v1/protection", ReadSome(Namespaces),
         "Show the protection threshold and the health checks of a service",
         [.query::<ServiceQuery>().returns::<ServiceProtection>()];
 
-    PUT_PROTECTION: Put "/registry/v1/protection", Operator,
+    PUT_PROTECTION: Put "/registry/v1/protection", Write(Namespaces),
         "Change the protection threshold of a service",
         [
             .query::<ServiceQuery>()
@@ -39,7 +39,7 @@ routes! {
             .returns::<Empty>()
         ];
 
-    PUT_HEALTH_CHECK: Put "/registry/v1/health-check", Operator,
+    PUT_HEALTH_CHECK: Put "/registry/v1/health-check", Write(Namespaces),
         "Change the health check of a cluster",
         [
             .query::<ServiceQuery>()
@@ -57,19 +57,19 @@ routes! {
             .returns::<CallResult>()
         ];
 
-    LIST_SERVICES: Get "/registry/v1/services", AnyRole,
+    LIST_SERVICES: Get "/registry/v1/services", ReadSome(Namespaces),
         "List services",
         [.query::<ServicesQuery>().list().returns::<ServiceList>()];
 
-    LIST_INSTANCES: Get "/registry/v1/instances", AnyRole,
+    LIST_INSTANCES: Get "/registry/v1/instances", ReadSome(Namespaces),
         "List the instances of a service",
         [.query::<ServiceQuery>().list().returns::<InstanceList>()];
 
-    LIST_SUBSCRIBERS: Get "/registry/v1/subscribers", AnyRole,
+    LIST_SUBSCRIBERS: Get "/registry/v1/subscribers", ReadSome(Namespaces),
         "List the subscribers of a service",
         [.query::<ServiceQuery>().list().returns::<NodeLists<SubscriberView>>()];
 
-    LIST_PUSH_HISTORY: Get "/registry/v1/push-history", AnyRole,
+    LIST_PUSH_HISTORY: Get "/registry/v1/push-history", ReadSome(Namespaces),
         "List the recent pushes of a service",
         [.query::<ServiceQuery>().list().returns::<NodeLists<PushView>>()];
 

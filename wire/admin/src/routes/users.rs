@@ -1,7 +1,7 @@
 //! The routes of users, grants and access keys.
 
 #[cfg(test)]
-use crate::{Revision, users::*};
+use crate::{Revision, VersionQuery, users::*};
 
 routes! {
     LIST_USERS: Get "/config/v1/users", Admin,
@@ -9,7 +9,7 @@ routes! {
         [.list().returns::<UserList>()];
 
     LIST_GRANTS: Get "/config/v1/grants", Admin,
-        "List the grants of all users",
+        "List the grants of all users and single sign-on groups",
         [.sorted_list().returns::<crate::Rows<UserGrant>>()];
 
     LIST_ACCESS_KEYS: Get "/access-keys", Admin,
@@ -18,7 +18,7 @@ routes! {
 
     PUT_USER: Put "/config/v1/users/{name}", Admin,
         "Create or change a user",
-        [.body::<PutUser>().returns::<Revision>()];
+        [.query::<VersionQuery>().body::<PutUser>().returns::<Revision>()];
 
     REMOVE_USER: Delete "/config/v1/users/{name}", Admin,
         "Delete a user",
@@ -32,9 +32,17 @@ routes! {
         "Revoke a grant",
         [.returns::<Revision>()];
 
+    PUT_SSO_GRANT: Put "/config/v1/sso-groups/{name}/grants/{namespace}/{group}", Admin,
+        "Grant access to the members of a single sign-on group",
+        [.body::<PutGrant>().returns::<Revision>()];
+
+    REVOKE_SSO_GRANT: Delete "/config/v1/sso-groups/{name}/grants/{namespace}/{group}", Admin,
+        "Revoke a grant of a single sign-on group",
+        [.returns::<Revision>()];
+
     ADD_ACCESS_KEY: Put "/config/v1/access-keys/{application}", Admin,
         "Create an Apollo access key",
-        [.body::<PutAccessKey>().returns::<NewSecret>()];
+        [.query::<VersionQuery>().body::<PutAccessKey>().returns::<NewSecret>()];
 
     REMOVE_ACCESS_KEY: Delete "/config/v1/access-keys/{application}", Admin,
         "Delete an Apollo access key",
@@ -42,7 +50,7 @@ routes! {
 
     ADD_MESSAGE_KEY: Put "/config/v1/message-keys/{name}", Admin,
         "Create an access key of the queue",
-        [.body::<PutMessageKey>().returns::<NewSecret>()];
+        [.query::<VersionQuery>().body::<PutMessageKey>().returns::<NewSecret>()];
 
     REMOVE_MESSAGE_KEY: Delete "/config/v1/message-keys/{name}", Admin,
         "Delete an access key of the queue",

@@ -2,6 +2,7 @@
 
 mod diff;
 mod namespaces;
+mod proposals;
 mod transfer;
 mod users;
 
@@ -16,6 +17,7 @@ use diwan_wire_admin::config::{
     self, ConfigItem, ConfigItemList, ListenedList, ListenerQuery, PublishRequest, PublishResponse,
     ReleaseAction, WatcherList, WatcherQuery,
 };
+use diwan_wire_admin::proposals::ProposeQuery;
 use diwan_wire_admin::{ListQuery, Revision};
 use serde_json::json;
 
@@ -27,6 +29,9 @@ use crate::options::{Filter, Node, with_default, with_help};
 pub(super) struct Config {
     #[command(flatten)]
     node: Node,
+    /// Propose the change for another user's approval, instead of making it
+    #[arg(long, global = true)]
+    propose: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -61,7 +66,7 @@ enum Command {
     Rollback {
         #[command(flatten)]
         name: Name,
-        /// Release number, as `format_history` lists it; the default is the previous release
+        /// Release number, as `history` lists it; the default is the previous release
         #[arg(long, value_name = "RELEASE")]
         to: Option<u64>,
     },
@@ -99,6 +104,9 @@ enum Command {
     /// Manage namespaces
     #[command(subcommand)]
     Namespace(namespaces::NamespaceCommand),
+    /// Review the changes that wait for an approval
+    #[command(subcommand)]
+    Proposal(proposals::ProposalCommand),
     /// Import a zip file exported from Nacos, a directory of files, or an SQL dump of Nacos
     #[cfg(feature = "migrate")]
     Import(transfer::Import),
@@ -195,17 +203,40 @@ impl Name {
     }
 }
 
+impl Command {
+    fn can_be_proposed(&self) -> bool {
+        matches!(
+            self,
+            Self::Put(_)
+                | Self::Delete(_)
+                | Self::Rollback { .. }
+                | Self::Rollout { .. }
+                | Self::Halt(_)
+                | Self::Clone(_)
+        )
+    }
+}
+
 impl RunCommand for Config {
     const ABOUT: &'static str =
         "Publish configurations, roll them out gradually, and roll them back";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/config/v1");
+        let propose = ProposeQuery {
+            propose: self.propose,
+        };
+        if self.propose && !self.command.can_be_proposed() {
+            let message = "--propose applies to put, delete, rollback, rollout, halt and clone";
+            return Err(message.into());
+        }
+
         // Posts `action` for a configuration, and reports the change with `verb`.
         let run_action = |name: &Name, action, body: ReleaseAction, verb: &str| {
             let name = name.qualified_name()?;
             let request = api.post(&action_path(&name, action)).json(&body);
-            request.print(|change| describe_change(api, verb, &name, change))
+            let request = request.query(&propose);
+            request.print(|change| describe_change(api, propose, verb, &name, change))
         };
         let gray_action = |gray: &Gray| ReleaseAction {
             gray: gray.gray.clone(),
@@ -224,11 +255,12 @@ impl RunCommand for Config {
             Command::Get(name) => api
                 .get(&path(&name.qualified_name()?))
                 .print(|item: ConfigItem| item.into_content().cell()),
-            Command::Put(put) => put.run(api),
+            Command::Put(put) => put.run(api, propose),
             Command::Delete(name) => {
                 let name = name.qualified_name()?;
                 api.delete(&path(&name))
-                    .print(|change| describe_change(api, "Deleted", &name, change))
+                    .query(&propose)
+                    .print(|change| describe_change(api, propose, "Deleted", &name, change))
             }
             Command::History(name) => api
                 .get(&path(&name.qualified_name()?))
@@ -273,7 +305,8 @@ impl RunCommand for Config {
                 .get(&["listeners"])
                 .query(&ListenerQuery { ip })
                 .print(format_watched_items),
-            Command::Clone(arguments) => arguments.run(api),
+            Command::Clone(arguments) => arguments.run(api, propose),
+            Command::Proposal(command) => command.run(api),
             Command::Namespace(command) => command.run(api),
             #[cfg(feature = "migrate")]
             Command::Import(import) => import.run(api.node),
@@ -288,7 +321,7 @@ impl RunCommand for Config {
 impl Put {
     /// Publishes the file, as a gray release if an audience is given. A dry run only lists the
     /// clients that would receive it.
-    fn run(self, api: Api<'_>) -> Result {
+    fn run(self, api: Api<'_>, propose: ProposeQuery) -> Result {
         let name = self.name.qualified_name()?;
         let audience = self.audience.parse()?;
         if self.dry_run {
@@ -334,9 +367,10 @@ impl Put {
 
         let response = api
             .put(&path(&name))
+            .query(&propose)
             .json(&release)
             .print_and_return(|&PublishResponse { revision, .. }| {
-                describe_change(api, verb, &name, Revision { revision })
+                describe_change(api, propose, verb, &name, Revision { revision })
             })
             .map_err(|error| format!("publishing {}: {error}", self.file.display()))?;
 
@@ -348,7 +382,7 @@ impl Put {
                 diwan_core_terminal::replace_control_chars(&problem.message)
             );
         }
-        if is_new_namespace {
+        if is_new_namespace && !propose.propose {
             eprintln!("note: this is the first configuration in namespace {namespace}");
         }
         Ok(())
@@ -360,13 +394,21 @@ fn current_author() -> String {
     name.unwrap_or_else(|_| format!("uid {}", rustix::process::getuid().as_raw()))
 }
 
-/// Describes a change, with the number of the release that it created.
+/// Describes a change with the number of the release that it created, or a proposal with its ID.
 fn describe_change(
     api: Api<'_>,
+    ProposeQuery { propose }: ProposeQuery,
     verb: &str,
     name: &str,
     Revision { revision }: Revision,
 ) -> String {
+    if propose {
+        return format!(
+            "Proposed a change of {name}. Another user can review it with \
+             `diwan config proposal show {revision}`.\n"
+        );
+    }
+
     // The change has succeeded, so a failed lookup only shortens the message.
     let item: ConfigItem = api.get(&path(name)).fetch().unwrap_or_default();
     match item

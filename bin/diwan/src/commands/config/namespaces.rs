@@ -7,6 +7,7 @@ use diwan_wire_admin::namespaces::{
     CloneItem, CloneItems, NamespaceList, PutNamespace, TransferQuery, TransferReport,
     TransferStatus,
 };
+use diwan_wire_admin::proposals::ProposeQuery;
 
 use super::transfer::Existing;
 use crate::Result;
@@ -17,7 +18,7 @@ use crate::options::Filter;
 pub(super) enum NamespaceCommand {
     /// List the namespaces with their numbers of configurations
     List(Filter),
-    /// Create a namespace, or replace its name and description
+    /// Create a namespace, or change its name or description
     Put {
         /// ID of the namespace, as clients are configured with it
         id: String,
@@ -27,6 +28,16 @@ pub(super) enum NamespaceCommand {
         /// Description of the namespace
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
+    },
+    /// Require a second user's approval for each change of a configuration in a namespace
+    Protect {
+        /// ID of the namespace
+        id: String,
+    },
+    /// Stop requiring approvals in a namespace
+    Unprotect {
+        /// ID of the namespace
+        id: String,
     },
     /// Delete a namespace that has no configurations
     Delete {
@@ -44,7 +55,7 @@ impl NamespaceCommand {
                     .print(|list: NamespaceList| {
                         columns!(for entry in list.namespaces;
                     "ID" => entry.id, "NAME" => entry.name, "CONFIGURATIONS" => entry.configs,
-                    "DESCRIPTION" => entry.description)
+                    "PROTECTED" => entry.protected, "DESCRIPTION" => entry.description)
                     })
             }
             Self::Put {
@@ -53,14 +64,20 @@ impl NamespaceCommand {
                 description,
             } => {
                 let body = PutNamespace {
-                    name: name.unwrap_or_default(),
-                    description: description.unwrap_or_default(),
+                    name,
+                    description,
                     create: false,
                 };
                 api.put(&["namespaces", &id])
                     .json(&body)
                     .print_confirmation(format!("Saved namespace {id}."))
             }
+            Self::Protect { id } => api
+                .put(&["namespaces", &id, "protection"])
+                .print_confirmation(format!("Changes in namespace {id} now need an approval.")),
+            Self::Unprotect { id } => api
+                .delete(&["namespaces", &id, "protection"])
+                .print_confirmation(format!("Changes in namespace {id} need no approval.")),
             Self::Delete { id } => api
                 .delete(&["namespaces", &id])
                 .print_confirmation(format!("Deleted namespace {id}.")),
@@ -85,7 +102,7 @@ pub(super) struct CloneArguments {
 }
 
 impl CloneArguments {
-    pub(super) fn run(self, api: Api<'_>) -> Result {
+    pub(super) fn run(self, api: Api<'_>, propose: ProposeQuery) -> Result {
         let mut items = Vec::new();
         for name in &self.names {
             let [_, namespace, group, data_id] =
@@ -106,6 +123,7 @@ impl CloneArguments {
                 dry_run: self.dry_run,
             });
         let report = request
+            .query(&propose)
             .json(&CloneItems { items })
             .print_and_return(|report| format_clone_report(report, &self.to))?;
 
@@ -130,8 +148,12 @@ fn format_clone_report(report: &TransferReport, namespace: &str) -> String {
     let table = columns!(for entry in &report.entries;
         "GROUP" => entry.group, "DATA ID" => entry.data_id, "STATUS" => status(entry.status),
         "COPIED" => entry.written, "PROBLEM" => entry.error.as_ref().or(entry.warning.as_ref()));
-    format!(
-        "{table}Copied {} to namespace {namespace}.\n",
-        format_count(report.written, "configuration")
-    )
+    let summary = match report.proposed {
+        0 => format!(
+            "Copied {} to",
+            format_count(report.written, "configuration")
+        ),
+        count => format!("Proposed {} in", format_count(count, "change")),
+    };
+    format!("{table}{summary} namespace {namespace}.\n")
 }

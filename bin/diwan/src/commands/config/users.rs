@@ -3,7 +3,8 @@
 use clap::Subcommand;
 use diwan_app_admin_client::config::{describe_grants, grant_path};
 use diwan_core_terminal::{columns, read_password};
-use diwan_wire_admin::users::{NewSecret, PutGrant, PutUser, UserList};
+use diwan_wire_admin::users::{NewSecret, PutGrant, UserList};
+use serde_json::json;
 
 use crate::Result;
 use crate::api::Api;
@@ -75,9 +76,11 @@ impl UserCommand {
                 columns!(for user in list.users; "USER" => user.name, "PERMISSIONS" => describe_grants(&user))
             }),
             &Self::Put { ref name, superuser, allow_short_password } => {
-                let password = Some(read_password("password")?);
-                let admin = superuser;
-                let user = PutUser { password, admin, allow_short_password, ..PutUser::default() };
+                // The request names no role, so that an existing user keeps it.
+                let mut user = json!({ "password": read_password("password")?, "admin": superuser });
+                if allow_short_password {
+                    user["allow_short_password"] = true.into();
+                }
                 api.put(&["users", name]).json(&user).print_confirmation(format!("Saved user {name}."))
             }
             Self::Delete { name } => {

@@ -104,7 +104,7 @@ pub(super) enum Key {
     Put {
         /// Access key, as the client is configured with it
         name: String,
-        /// `admin`, `send:TOPIC`, `consume:TOPIC` or `group:GROUP`; a name may end with `*`
+        /// `admin`, `send:TOPIC`, `consume:TOPIC` or `group:GROUP`, where a name may end with `*`; `user:NAME` has that user's rights
         #[arg(required = true)]
         permissions: Vec<String>,
         /// Change only the permissions of an existing key, so that its clients keep working

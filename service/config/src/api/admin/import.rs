@@ -75,7 +75,7 @@ impl Planner<'_> {
             return Ok(plan);
         };
 
-        let stored: NamespaceDescription = serde_json::from_str(&live.content).unwrap_or_default();
+        let stored = NamespaceDescription::parse(&live.content);
         if stored.name == imported.name && stored.description == imported.description {
             plan.outcome.status = TransferStatus::Same;
         } else {
@@ -208,7 +208,7 @@ impl Planner<'_> {
 
 fn compare(item: &ImportedItem, stored: Option<&Item>) -> TransferStatus {
     let has_values = item.live.is_some() || !item.grays.is_empty();
-    let Some(stored) = stored.filter(|stored| has_values && super::has_value(stored)) else {
+    let Some(stored) = stored.filter(|stored| has_values && stored.version() != 0) else {
         return TransferStatus::New;
     };
 

@@ -1,14 +1,14 @@
 //! The admin API for namespaces.
 
 use axum::Json;
-use diwan_core_auth::{ItemKind, Items, Principal};
+use diwan_core_auth::Principal;
 use diwan_wire_admin::namespaces::{Namespace, NamespaceList, PutNamespace};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, Reason, Revision, SortField};
 
+use crate::api::Configuration;
 use crate::api::namespaces::{NAMESPACES_GROUP, NamespaceDescription, publish_json_command};
-use crate::api::{ChangeError, Configuration};
-use crate::state::{Command, Key, Rejection};
+use crate::state::{Command, Key};
 
 const NAME_CHARS_MAX: usize = 128;
 const DESCRIPTION_CHARS_MAX: usize = 1_000;
@@ -25,31 +25,38 @@ pub(super) async fn list_namespaces(
 ) -> Reply<NamespaceList> {
     let caller = call.extension::<Principal>()?;
     let query = call.list_query()?;
+    let protected = &configuration.approvals().protected;
     let mut namespaces = configuration.namespaces(caller);
-    // A limited viewer sees exactly its namespaces, whichever descriptions it may read.
-    namespaces.retain(|id, (_, configs)| {
-        *configs > 0 || caller.may_read(&Items::all(ItemKind::Config, id))
-    });
-    for id in caller.namespaces() {
+
+    // The descriptions are stored in `public`. A user sees those of the user's own namespaces, also
+    // without the right to read `public`.
+    let descriptions = configuration.namespace_descriptions();
+    let known_ids = descriptions.keys().chain(protected).map(String::as_str);
+    for id in known_ids.chain(caller.namespaces()) {
         namespaces.entry(id.to_owned()).or_default();
     }
+    namespaces.retain(|id, _| caller.may_read_part_of(id));
 
     // The default namespace is stored with an empty ID, and shown as `public`.
-    let namespaces = namespaces.into_iter().map(
-        |(id, (NamespaceDescription { name, description }, configs))| {
-            let id = if id.is_empty() {
-                "public".to_owned()
-            } else {
-                id
-            };
-            Namespace {
-                name: if name.is_empty() { id.clone() } else { name },
-                id,
-                description,
-                configs,
-            }
-        },
-    );
+    let namespaces = namespaces.into_iter().map(|(id, (_, configs))| {
+        let (NamespaceDescription { name, description }, version) =
+            descriptions.get(&id).cloned().unwrap_or_default();
+        let protected = protected.contains(&id);
+        let id = if id.is_empty() {
+            "public".to_owned()
+        } else {
+            id
+        };
+
+        Namespace {
+            name: if name.is_empty() { id.clone() } else { name },
+            id,
+            description,
+            configs,
+            protected,
+            version,
+        }
+    });
 
     let matches = namespaces.filter(|namespace| {
         [&namespace.id, &namespace.name, &namespace.description]
@@ -65,7 +72,8 @@ pub(super) async fn list_namespaces(
     }))
 }
 
-/// Returns the key that stores the description of the request's namespace.
+/// Returns the key that stores the description of the request's namespace, if the caller may
+/// change it.
 fn description_key(call: &ApiRequest) -> Result<Key, ApiError> {
     let id = call.path_parameter("namespace");
     if id == "public" {
@@ -75,7 +83,8 @@ fn description_key(call: &ApiRequest) -> Result<Key, ApiError> {
         ));
     }
     Key::new(id, "group", "id")?;
-    Ok(Key::new("", NAMESPACES_GROUP, id)?)
+    let key = Key::new("", NAMESPACES_GROUP, id)?;
+    Ok(call.extension::<Principal>()?.write(key)?.into_inner())
 }
 
 pub(super) async fn put_namespace(
@@ -90,6 +99,16 @@ pub(super) async fn put_namespace(
         create,
     } = call.json_or_default()?;
 
+    // An omitted field keeps its value, so the description must not change in the meantime.
+    let stored = configuration.item(&caller.read(key.clone())?);
+    let stored = stored.and_then(|item| item.live.clone());
+    let stored_md5 = stored.as_ref().map(|live| live.md5.clone());
+    let is_partial = name.is_none() || description.is_none();
+    let stored = stored.map(|live| NamespaceDescription::parse(&live.content));
+    let stored = stored.unwrap_or_default();
+    let name = name.unwrap_or(stored.name);
+    let description = description.unwrap_or(stored.description);
+
     for (field, text, chars_max) in [
         ("name", &name, NAME_CHARS_MAX),
         ("description", &description, DESCRIPTION_CHARS_MAX),
@@ -102,30 +121,41 @@ pub(super) async fn put_namespace(
         }
     }
 
-    let exists_error = ApiError::already_exists("namespace", &key.data_id);
-    if create && configuration.namespaces(caller).contains_key(&key.data_id) {
-        return Err(exists_error);
+    let all_namespaces = || configuration.namespaces(&Principal::unrestricted());
+    if create && all_namespaces().contains_key(&key.data_id) {
+        return Err(ApiError::already_exists("namespace", &key.data_id));
     }
 
+    let expected_md5 = if create {
+        Some(String::new())
+    } else {
+        is_partial.then(|| stored_md5.unwrap_or_default())
+    };
     let publish = publish_json_command(
         key,
         &NamespaceDescription { name, description },
-        create.then(String::new),
+        expected_md5,
     );
-    match configuration.apply_change(caller, publish).await {
-        Err(ChangeError::Refused(Rejection::Changed(_))) => Err(exists_error),
-        result => Ok(Json(Revision { revision: result? })),
-    }
+
+    let result = configuration.apply_for_caller(&call, publish).await;
+    result.map_err(|error| match error.reason {
+        Some(Reason::EditConflict) if create => {
+            ApiError::already_exists("namespace", call.path_parameter("namespace"))
+        }
+        _ => error,
+    })
 }
 
 pub(super) async fn remove_namespace(
     configuration: Configuration,
     call: ApiRequest,
 ) -> Reply<Revision> {
-    let caller = call.extension::<Principal>()?;
     let key = description_key(&call)?;
     let id = &key.data_id;
-    let lookup = || Some(configuration.namespaces(caller).remove(id)?.1);
+
+    // Configurations that the caller may not read also keep the namespace from being deleted.
+    let all_namespaces = || configuration.namespaces(&Principal::unrestricted());
+    let lookup = || Some(all_namespaces().remove(id)?.1);
     let count = configuration
         .find(lookup)
         .await

@@ -17,6 +17,7 @@ use diwan_wire_admin::namespaces::{
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode};
 
+use super::proposals::propose_if_requested;
 use super::{describe_live, resolve_author};
 use crate::api::export_format::{self, NOT_UTF8, UPLOAD_BYTES_MAX};
 use crate::api::namespaces::is_description;
@@ -34,8 +35,12 @@ struct TransferCandidate {
     content: Arc<str>,
 }
 
-fn namespace_from_path(call: &ApiRequest) -> Result<String, ApiError> {
-    Ok(Key::new(call.path_parameter("namespace"), "group", "id")?.namespace)
+/// Returns the namespace in the request's path, if the caller may change all of its groups.
+fn writable_namespace(call: &ApiRequest) -> Result<String, ApiError> {
+    let namespace = Key::new(call.path_parameter("namespace"), "group", "id")?.namespace;
+    let caller = call.extension::<Principal>()?;
+    caller.write(Items::all(ItemKind::Config, &namespace))?;
+    Ok(namespace)
 }
 
 /// Exports a namespace's live configurations as a zip file in Nacos' format. The query can narrow
@@ -89,6 +94,7 @@ pub(super) async fn import_items(
     configuration: Configuration,
     call: ApiRequest,
 ) -> Reply<TransferReport> {
+    writable_namespace(&call)?;
     let invalid = |error| ApiError::invalid_field("file", error);
     let size = export_format::unpacked_size(&call.body, UPLOAD_BYTES_MAX).map_err(invalid)?;
 
@@ -135,6 +141,7 @@ pub(super) async fn clone_items(
     call: ApiRequest,
 ) -> Reply<TransferReport> {
     let caller = call.extension::<Principal>()?;
+    writable_namespace(&call)?;
     let CloneItems { items } = call.json()?;
     if items.is_empty() || items.len() > CLONE_ITEMS_MAX {
         return Err(ApiError::invalid_field(
@@ -197,8 +204,7 @@ async fn publish_candidates(
     mut report: TransferReport,
 ) -> Reply<TransferReport> {
     let caller = call.extension::<Principal>()?;
-    let namespace = namespace_from_path(call)?;
-    caller.write(Items::all(ItemKind::Config, &namespace))?;
+    let namespace = writable_namespace(call)?;
     let TransferQuery { policy, dry_run } = call.query()?;
 
     // Classify every candidate before the first write. Each publish keeps its index in the report.
@@ -253,10 +259,13 @@ async fn publish_candidates(
         if dry_run || report.aborted {
             break;
         }
+        let command = propose_if_requested(call, Command::Publish(publish))?;
+        let is_proposal = matches!(command, Command::Propose { .. });
         match configuration
-            .apply_with_check(caller, Command::Publish(publish), FormatCheck::Skip)
+            .apply_with_check(caller, command, FormatCheck::Skip)
             .await
         {
+            Ok(_) if is_proposal => report.proposed += 1,
             Ok(_) => {
                 report.entries[index].written = true;
                 report.written += 1;
@@ -266,10 +275,13 @@ async fn publish_candidates(
                 report.entries[index].status = TransferStatus::Conflict;
                 report.aborted = policy == ConflictPolicy::Abort;
             }
+            Err(error @ ChangeError::Refused(_)) if report.written + report.proposed == 0 => {
+                return Err(error.into());
+            }
             Err(error) => {
                 let message = format!(
-                    "stopped after publishing {} configurations: {error}",
-                    report.written
+                    "stopped after {} configurations: {error}",
+                    report.written + report.proposed
                 );
                 return Err(ApiError::new(ErrorCode::Unavailable, message));
             }

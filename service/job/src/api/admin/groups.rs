@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::Json;
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::job::{Executor, ExecutorGroup, ExecutorGroupList, ExecutorList};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Empty};
@@ -34,8 +35,10 @@ pub(in crate::api) async fn all_groups(jobs: &Jobs) -> Result<Vec<ExecutorGroup>
 }
 
 pub(super) async fn list_groups(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorGroupList> {
+    let caller = call.extension::<Principal>()?;
     let query = call.list_query()?;
     let mut groups = all_groups(&jobs).await?;
+    groups.retain(|group| caller.may_read(&Scope::Jobs(&group.app)));
     groups.retain(|group| query.matches(&group.app) || query.matches(&group.title));
     let page = query.page(groups);
     Ok(Json(ExecutorGroupList {
@@ -89,11 +92,13 @@ pub(super) async fn remove_group(jobs: Jobs, call: ApiRequest) -> Reply<Empty> {
 }
 
 pub(super) async fn list_executors(jobs: Jobs, call: ApiRequest) -> Reply<ExecutorList> {
+    let caller = call.extension::<Principal>()?;
     let query = call.list_query()?;
     let (source, groups) = jobs.with_state(|source| (source.executors(), source.groups().clone()));
 
     let matches =
         source.filter(|executor| query.matches(&executor.app) || query.matches(&executor.address));
+    let matches = matches.filter(|executor| caller.may_read(&Scope::Jobs(&executor.app)));
     let matches = matches.map(|executor| Executor {
         is_static: !groups.addresses(&executor.app).is_empty(),
         app: executor.app,

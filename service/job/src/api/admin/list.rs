@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use axum::Json;
 use axum::response::{IntoResponse as _, Response};
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::job::{JobList, JobQuery};
 use diwan_wire_admin::server::ApiRequest;
 use diwan_wire_admin::{ApiError, SortOrder};
@@ -44,6 +45,7 @@ fn last_results(jobs: &Jobs) -> HashMap<i32, (RunState, u64)> {
 /// the serialisation run on a blocking thread.
 pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> {
     let query = call.list_query()?;
+    let caller = call.extension::<Principal>()?.clone();
     let filter = call.query::<JobQuery>()?;
     let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
 
@@ -99,6 +101,7 @@ pub(super) async fn list_jobs(jobs: Jobs, call: ApiRequest) -> Result<Response, 
                     .workflows
                     .is_none_or(|workflows| workflows == job.is_workflow())
                 && query.matches(job.name())
+                && caller.may_read(&Scope::Jobs(job.app()))
         });
 
         // The sort key has a text part and a numeric part, of which a field uses one. The name

@@ -5,6 +5,7 @@ mod check;
 mod groups;
 mod import;
 mod list;
+mod permissions;
 mod runs;
 mod workflows;
 
@@ -12,6 +13,7 @@ use std::sync::Arc;
 
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::job::{
     self as api, DueTimes, Explanation, JobChanged, JobSchedule, JobScript, JobSpec, JobTime,
     PutJobQuery, ScriptList, Trigger, WhyQuery,
@@ -27,6 +29,7 @@ use crate::state::{Command, Job, Rejection, STATES_KEPT, Scheduler, ScriptVersio
 use check::{SPEC_BYTES_MAX, check_addresses, check_new_emails, parse_spec};
 pub(super) use check::{check_group, check_job, upcoming_due_times};
 pub(super) use groups::all_groups;
+use permissions::{ALL_JOBS, readable_job, require_writable_job, require_writable_spec};
 pub(super) use runs::{describe_run, find_run, kill_run, read_log, scan_runs};
 use runs::{kill_job, wait_for_result};
 
@@ -252,7 +255,7 @@ fn find_job(jobs: &Jobs, name: &str) -> Result<Job, ChangeError> {
 }
 
 async fn get_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
-    let job = find_job(&jobs, call.path_parameter("name"))?;
+    let job = readable_job(&jobs, &call)?;
     let described = tokio::task::spawn_blocking(move || describe_job(&jobs, &job, true)).await;
     described.map(Json).map_err(ApiError::internal)
 }
@@ -260,7 +263,7 @@ async fn get_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
 /// Lists the scripts of a job, the newest first.
 async fn list_scripts(jobs: Jobs, call: ApiRequest) -> Reply<ScriptList> {
     let query = call.list_query()?;
-    let job = find_job(&jobs, call.path_parameter("name"))?;
+    let job = readable_job(&jobs, &call)?;
     let versions = job.scripts();
     let matches = versions
         .iter()
@@ -322,6 +325,12 @@ fn take_flag(job: &mut Value, key: &str) -> Result<Option<bool>, ApiError> {
 /// `GET` returns it.
 async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     let name = call.path_parameter("name");
+    let caller = call.extension::<Principal>()?;
+    let stored_job = jobs.with_state(|scheduler| scheduler.job(name).cloned());
+    if let Some(job) = &stored_job {
+        caller.write(Scope::Jobs(job.app()))?;
+    }
+
     let mut job: Value = call.json_or_default()?;
 
     // A body that came from `GET` also has the name and read-only keys.
@@ -339,7 +348,7 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     let spec = parse_spec(job)?;
 
     check_job(name, &spec)?;
-    let stored_job = jobs.with_state(|scheduler| scheduler.job(name).cloned());
+    require_writable_spec(&jobs, caller, &spec, stored_job.as_ref())?;
     match &stored_job {
         Some(job) if job.has_xxl_rules() && xxl_rules == Some(false) => {
             return Err(ApiError::invalid_field(
@@ -353,6 +362,12 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
         None => check_new_emails(&spec.alarm_emails, &[])?,
     }
 
+    // A caller with a grant may replace only the version whose application was checked above.
+    let PutJobQuery { expected_version } = call.query()?;
+    let checked_version = stored_job.as_ref().map_or(0, |job| job.version);
+    let is_limited = caller.write(ALL_JOBS).is_err();
+    let expected_version = expected_version.or(is_limited.then_some(checked_version));
+
     // A job whose schedule has expired can still be edited.
     let is_same_schedule = stored_job.is_some_and(|job| job.schedule() == spec.schedule);
     if !is_same_schedule {
@@ -363,7 +378,6 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     }
 
     let spec = Box::new(spec);
-    let PutJobQuery { expected_version } = call.query()?;
     // Use the oldest command that can express the request, so that it works during an upgrade.
     let command = if xxl_rules == Some(true) {
         require_version(&jobs, Scheduler::has_version_4).await?;
@@ -403,14 +417,23 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
 }
 
 async fn remove_job(jobs: Jobs, call: ApiRequest) -> Reply<Empty> {
-    jobs.submit_change(Command::Remove(call.path_parameter("name").to_owned()))
-        .await?;
+    let name = call.path_parameter("name");
+    require_writable_job(&jobs, call.extension()?, name)?;
+    jobs.submit_change(Command::Remove(name.to_owned())).await?;
     Ok(Json(Empty {}))
 }
 
 async fn act_on_job(jobs: Jobs, call: ApiRequest) -> Result<Response, ApiError> {
-    let request: Trigger = call.json_or_default()?;
     let name = call.path_parameter("name").to_owned();
+    let caller = call.extension::<Principal>()?;
+    require_writable_job(&jobs, caller, &name)?;
+
+    let request: Trigger = call.json_or_default()?;
+    // An address receives the access token of all applications.
+    if !request.addresses.is_empty() {
+        caller.write(ALL_JOBS)?;
+    }
+
     let changed = |done| Json(JobChanged { done }).into_response();
 
     Ok(match (call.path_parameter("action"), request.from) {
@@ -481,8 +504,10 @@ pub(super) async fn trigger_run(
 }
 
 async fn explain_due_time(jobs: Jobs, call: ApiRequest) -> Reply<Explanation> {
-    let WhyQuery { time } = call.query()?;
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    readable_job(&jobs, &call)?;
+
+    let WhyQuery { time } = call.query()?;
     Ok(Json(
         super::explain::explain_due_time(&jobs, call.path_parameter("name"), time).await?,
     ))

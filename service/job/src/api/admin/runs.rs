@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::job::{
     self as api, ExecutorReply, Killed, KilledAt, RunList, RunLog, RunLogQuery, RunQuery, Triggered,
 };
@@ -13,6 +14,7 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, Period, Reason};
 use tokio::time::{Instant, sleep};
 
+use super::permissions::{ALL_JOBS, readable_run, run_application, writable_run_id};
 use super::require_upgrade;
 use crate::api::executor::trace_id;
 use crate::api::{ChangeError, Jobs, SUBMIT_TIMEOUT};
@@ -95,9 +97,8 @@ pub(super) async fn kill_job(jobs: &Jobs, name: String) -> Result<Killed, Change
 }
 
 pub(super) async fn kill_single_run(jobs: Jobs, call: ApiRequest) -> Reply<Killed> {
-    kill_run(&jobs, parse_run_id(&call)?, Command::KillRun)
-        .await
-        .map(Json)
+    let id = writable_run_id(&jobs, &call).await?;
+    kill_run(&jobs, id, Command::KillRun).await.map(Json)
 }
 
 /// Records a kill with `command`, and then stops the run on its executor.
@@ -194,6 +195,8 @@ fn in_chunks<T>(
 }
 
 pub(super) async fn list_runs(jobs: Jobs, call: ApiRequest) -> Reply<RunList> {
+    let caller = call.extension::<Principal>()?;
+    let reads_all = caller.may_read(&ALL_JOBS);
     let filter = call.query::<RunQuery>()?;
     let period = call.query::<Period>()?;
     let query = call.list_query()?.with_limit_bounds(RUNS_DEFAULT, RUNS_MAX);
@@ -203,6 +206,7 @@ pub(super) async fn list_runs(jobs: Jobs, call: ApiRequest) -> Reply<RunList> {
             && filter.state.is_none_or(|state| state == run.state)
             && period.includes(run.due_ms)
             && query.matches(&run.name)
+            && (reads_all || caller.may_read(&Scope::Jobs(&run_application(&jobs, run))))
     });
 
     let page = query.scan(&mut matches);
@@ -233,14 +237,12 @@ pub(in crate::api) async fn find_run(jobs: &Jobs, id: u64) -> Result<Run, ApiErr
 }
 
 pub(super) async fn get_run(jobs: Jobs, call: ApiRequest) -> Reply<api::Run> {
-    Ok(Json(describe_run(
-        &find_run(&jobs, parse_run_id(&call)?).await?,
-    )))
+    Ok(Json(describe_run(&readable_run(&jobs, &call).await?)))
 }
 
 pub(super) async fn get_run_log(jobs: Jobs, call: ApiRequest) -> Reply<RunLog> {
     let from = call.query::<RunLogQuery>()?.from.unwrap_or(1);
-    let run = find_run(&jobs, parse_run_id(&call)?).await?;
+    let run = readable_run(&jobs, &call).await?;
     read_log(&jobs, &run, from).await.map(Json)
 }
 
@@ -258,7 +260,7 @@ pub(in crate::api) async fn read_log(
     };
 
     let executor = run.executor.as_ref().ok_or_else(missing)?;
-    let app = jobs.with_state(|scheduler| scheduler.app_of(run).to_owned());
+    let app = run_application(jobs, run);
     let log = jobs
         .caller
         .executor(&app, executor)

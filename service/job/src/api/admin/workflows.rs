@@ -8,8 +8,8 @@ use diwan_wire_admin::job::{
 };
 use diwan_wire_admin::server::{ApiRequest, Reply};
 
-use super::runs::parse_run_id;
-use super::{describe_run, find_job, find_run, require_upgrade};
+use super::permissions::{readable_job, readable_run, writable_run_id};
+use super::{describe_run, require_upgrade};
 use crate::api::{Jobs, SUBMIT_TIMEOUT};
 use crate::state::{Command, Outcome, StepChange};
 
@@ -18,7 +18,7 @@ pub(super) async fn list_workflow_versions(
     call: ApiRequest,
 ) -> Reply<WorkflowVersionList> {
     let query = call.list_query()?;
-    let job = find_job(&jobs, call.path_parameter("name"))?;
+    let job = readable_job(&jobs, &call)?;
     let graphs = job
         .graphs()
         .rev()
@@ -39,7 +39,7 @@ pub(super) async fn list_workflow_versions(
 }
 
 pub(super) async fn get_workflow_run(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowRun> {
-    let run = find_run(&jobs, parse_run_id(&call)?).await?;
+    let run = readable_run(&jobs, &call).await?;
     if !run.has_steps() {
         return Err(ApiError::not_found(format!("run {} has no steps", run.id)));
     }
@@ -68,6 +68,7 @@ pub(super) async fn get_workflow_run(jobs: Jobs, call: ApiRequest) -> Reply<Work
 }
 
 pub(super) async fn act_on_step(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowRun> {
+    let run = writable_run_id(&jobs, &call).await?;
     let StepRequest { comment, result } = call.json_or_default()?;
     let (action, verb) = match call.path_parameter("action") {
         "approve" => (StepAction::Approve, "approved"),
@@ -87,10 +88,10 @@ pub(super) async fn act_on_step(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowR
         ));
     }
 
-    let user = call.extension::<Principal>().ok().and_then(Principal::name);
+    let user = call.extension::<Principal>()?.name();
     let separator = if comment.is_empty() { "" } else { ": " };
     let change = StepChange {
-        run: parse_run_id(&call)?,
+        run,
         step: call.path_parameter("step").to_owned(),
         action,
         note: format!(
@@ -104,7 +105,7 @@ pub(super) async fn act_on_step(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowR
 }
 
 pub(super) async fn resume_workflow_run(jobs: Jobs, call: ApiRequest) -> Reply<WorkflowRun> {
-    let command = Command::ResumeRun(parse_run_id(&call)?);
+    let command = Command::ResumeRun(writable_run_id(&jobs, &call).await?);
     apply_and_describe(jobs, call, command).await
 }
 

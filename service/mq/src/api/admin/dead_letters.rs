@@ -8,6 +8,7 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_rocketmq::{OffsetId, key};
 
 use super::messages::{MESSAGES_PER_LOG_MAX, describe_message, paging_parameters, parse_offset_id};
+use super::permissions::{readable_group, writable_group};
 use crate::api::MessageLog;
 use crate::state::{
     Broker, Command, CommandResult, Position, SendBack, checksum, dead_letter_topic,
@@ -40,7 +41,7 @@ pub(super) async fn list_dead_letters(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<DeadLetterList> {
-    let group = call.path_parameter("group");
+    let group = readable_group(&call)?;
     let (query, per_log) = paging_parameters(&call)?;
     let topic = dead_letter_topic(group);
     let is_filtered = !query.contains.is_empty();
@@ -115,7 +116,7 @@ pub(super) async fn remove_dead_letters(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<DeadLettersRemoved> {
-    let group = call.path_parameter("group");
+    let group = writable_group(&call)?;
     let action = call.path_parameter("action");
     if action != "resend" && action != "drop" {
         return Err(ApiError::missing("action", action));

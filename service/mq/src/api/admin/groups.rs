@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::mq::{
     ConsumerClient, ConsumerGroup, ConsumerGroupDetails, ConsumerGroupList, ConsumerGroupSettings,
     GroupQuery, NewOffsets, PutGroup, QueueOffset, QueueProgress, ResetOffsets,
@@ -13,6 +14,7 @@ use diwan_wire_rocketmq::check_group;
 
 use super::dead_letters::count_dead_letters;
 use super::list_from_all_logs;
+use super::permissions::{readable_group, writable_group};
 use super::update::update_in_all_logs;
 use crate::api::{ChangeError, MessageLog, offsets};
 use crate::state::{Broker, Command, GroupConfig, Name, Rejection};
@@ -72,6 +74,7 @@ pub(super) async fn list_groups(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<ConsumerGroupList> {
+    let caller = call.extension::<Principal>()?.clone();
     let query = call.list_query()?;
     let GroupQuery {
         topic,
@@ -85,6 +88,7 @@ pub(super) async fn list_groups(
         let totals = sum_group_totals(states, &query, topic_filter.as_ref());
         let matching_groups = totals
             .into_iter()
+            .filter(|(name, _)| caller.may_read(&Scope::ConsumerGroup(name)))
             .filter(|(_, group)| !behind || group.lag > 0 || group.dead > 0);
 
         let sort_key = |group: &ConsumerGroup| match order.field {
@@ -154,7 +158,7 @@ fn sum_group_totals<'a>(
 }
 
 pub(super) async fn put_group(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
-    let name = call.path_parameter("group");
+    let name = writable_group(&call)?;
     check_group(name).map_err(|error| ApiError::invalid_name("group", error))?;
     let request: PutGroup = call.json_or_default()?;
 
@@ -170,7 +174,7 @@ pub(super) async fn put_group(messages: MessageLog, call: ApiRequest) -> Reply<E
 }
 
 pub(super) async fn delete_group(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
-    let name = call.path_parameter("group");
+    let name = writable_group(&call)?;
     let mut result = Err(ApiError::missing("group", name));
     for log in messages.all_logs() {
         match log.submit(Command::DeleteGroup(name.into())).await {
@@ -189,7 +193,7 @@ pub(super) async fn get_group(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<ConsumerGroupDetails> {
-    let name = call.path_parameter("group");
+    let name = readable_group(&call)?;
     let mut config = None;
     let mut queues = Vec::new();
     let mut lag = 0;
@@ -249,18 +253,20 @@ pub(super) async fn get_group(
 }
 
 pub(super) async fn reset_offsets(messages: MessageLog, call: ApiRequest) -> Reply<NewOffsets> {
-    plan_or_apply_reset(&messages, call.path_parameter("group"), call.json()?, true).await
+    let group = writable_group(&call)?;
+    let request: ResetOffsets = call.json()?;
+    let caller = call.extension::<Principal>()?;
+    caller.read(Scope::Topic(&request.topic))?;
+    plan_or_apply_reset(&messages, group, request, true).await
 }
 
 /// Returns the result of a reset without changing any offset.
 pub(super) async fn preview_reset(messages: MessageLog, call: ApiRequest) -> Reply<NewOffsets> {
-    plan_or_apply_reset(
-        &messages,
-        call.path_parameter("group"),
-        call.query()?,
-        false,
-    )
-    .await
+    let group = readable_group(&call)?;
+    let request: ResetOffsets = call.query()?;
+    let caller = call.extension::<Principal>()?;
+    caller.read(Scope::Topic(&request.topic))?;
+    plan_or_apply_reset(&messages, group, request, false).await
 }
 
 /// Computes a group's offsets at the time `from_ms` in all logs, and commits them if `applies` is

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::mq::{
     BodyQuery, DelayedList, DelayedMessage, Delivery, HalfMessage, HalfMessageList,
     HalfMessageQuery, Message, SendMessage, SentMessage, Tail, TailQuery,
@@ -10,6 +11,7 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, ListQuery};
 use diwan_wire_rocketmq::{OffsetId, Properties, check_topic, key};
 
+use super::permissions::{readable_topic, writable_topic};
 use crate::api::message::{BODY_BYTES_MAX, ProducedMessage};
 use crate::api::{DeliveredMessage, MessageLog, offsets, produce};
 use crate::segment::QueuedMessage;
@@ -22,7 +24,7 @@ const SAME_ID_MAX: usize = 256;
 
 /// Sends one message on behalf of an operator.
 pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Reply<SentMessage> {
-    let topic = call.path_parameter("topic");
+    let topic = writable_topic(&call)?;
     check_topic(topic).map_err(ApiError::invalid)?;
 
     let request: SendMessage = call.json()?;
@@ -145,7 +147,7 @@ pub(super) fn describe_message(
 }
 
 pub(super) async fn tail_topic(messages: MessageLog, call: ApiRequest) -> Reply<Tail> {
-    let name = call.path_parameter("topic");
+    let name = readable_topic(&call)?;
     let query = call.query::<TailQuery>()?;
     let mut after = query.after.iter().flat_map(|after| after.split(';'));
 
@@ -265,9 +267,10 @@ pub(super) fn paging_parameters(call: &ApiRequest) -> Result<(ListQuery, usize),
 
 /// Finds a message by its unique ID or its offset ID.
 pub(super) async fn get_message(messages: MessageLog, call: ApiRequest) -> Reply<Message> {
+    let caller = call.extension::<Principal>()?;
     let id = call.path_parameter("id");
     for log in messages.all_logs() {
-        if let Some(message) = find_message_in_log(&log, id).await? {
+        if let Some(message) = find_message_in_log(&log, caller, id).await? {
             return Ok(Json(message));
         }
     }
@@ -275,9 +278,10 @@ pub(super) async fn get_message(messages: MessageLog, call: ApiRequest) -> Reply
 }
 
 /// Finds a message in one log by its offset ID or its unique ID. It may be in a queue, or still
-/// wait for its delivery time or its transaction.
+/// wait for its delivery time or its transaction. A message that `caller` may not read is skipped.
 async fn find_message_in_log(
     messages: &MessageLog,
+    caller: &Principal,
     message_id: &str,
 ) -> Result<Option<Message>, ApiError> {
     // A retry or a dead letter is shown as its source message, with its state in each group.
@@ -295,6 +299,10 @@ async fn find_message_in_log(
             offset,
             position,
         } = candidate;
+        if !caller.may_read(&Scope::Topic(&topic)) {
+            continue;
+        }
+
         let Some(message) = messages
             .read_for_delivery(&topic, queue, offset, position)
             .await
@@ -314,7 +322,9 @@ async fn find_message_in_log(
             description.waits_for = Some(reason.to_owned());
         } else {
             let scan = messages.scan_state(move |state| delivery_states(state, &message));
-            description.groups = Some(scan.await.map_err(ApiError::internal)?);
+            let mut deliveries = scan.await.map_err(ApiError::internal)?;
+            deliveries.retain(|delivery| caller.may_read(&Scope::ConsumerGroup(&delivery.group)));
+            description.groups = Some(deliveries);
         }
         return Ok(Some(description));
     }
@@ -422,6 +432,7 @@ pub(super) async fn list_half_messages(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<HalfMessageList> {
+    let caller = call.extension::<Principal>()?;
     let HalfMessageQuery { stuck } = call.query()?;
     let (query, per_log) = paging_parameters(&call)?;
     let mut transactions = Vec::new();
@@ -431,6 +442,7 @@ pub(super) async fn list_half_messages(
         let state = log.frozen_state();
         let matches = state
             .half_messages()
+            .filter(|(_, half)| caller.may_read(&Scope::Topic(&half.waiter.topic)))
             .filter(|(_, half)| (!stuck || is_stuck(half)) && query.matches(&half.waiter.topic));
         for (index, (position, half)) in matches.enumerate() {
             if index < per_log && query.includes(total) {
@@ -458,6 +470,7 @@ pub(super) async fn list_delayed_messages(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<DelayedList> {
+    let caller = call.extension::<Principal>()?.clone();
     let query = call
         .list_query()?
         .with_limit_bounds(100, MESSAGES_PER_LOG_MAX);
@@ -467,8 +480,9 @@ pub(super) async fn list_delayed_messages(
             .iter()
             .zip(states)
             .flat_map(|(log, state)| state.delayed_messages().map(move |entry| (log, entry)));
-        let page = query
-            .scan(&mut delayed_entries.filter(|(_, (.., waiter))| query.matches(&waiter.topic)));
+        let page = query.scan(&mut delayed_entries.filter(|(_, (.., waiter))| {
+            query.matches(&waiter.topic) && caller.may_read(&Scope::Topic(&waiter.topic))
+        }));
 
         let messages = page
             .items

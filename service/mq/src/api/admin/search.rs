@@ -6,6 +6,7 @@ use std::io;
 use std::ops::Range;
 
 use axum::Json;
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::mq::{BodyQuery, Message, MessageList, MessageQuery};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Period};
@@ -125,6 +126,7 @@ async fn find_candidates(
 /// Returns up to `count` matches of one log, and whether it stopped at the size limit.
 async fn search_log(
     log: &MessageLog,
+    caller: &Principal,
     query: &MessageQuery,
     (period, body_query): (Period, BodyQuery),
     count: usize,
@@ -138,6 +140,9 @@ async fn search_log(
         position,
     } in find_candidates(log, query, period, count).await?
     {
+        if !caller.may_read(&Scope::Topic(&topic)) {
+            continue;
+        }
         if matches.len() == count || body_bytes_total > BODIES_BYTES_MAX {
             return Ok((matches, true));
         }
@@ -173,6 +178,10 @@ async fn search_log(
 pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> Reply<MessageList> {
     let query = call.query::<MessageQuery>()?;
     let period_and_body_query = (call.query()?, call.query()?);
+    let caller = call.extension::<Principal>()?;
+    if let Some(topic) = &query.topic {
+        caller.read(Scope::Topic(topic))?;
+    }
 
     let logs = messages.all_logs();
     match &query.topic {
@@ -200,7 +209,7 @@ pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> R
 
     // One message more than the limit is requested, to find out whether there are more.
     for log in &logs {
-        let (matches, more) = search_log(log, &query, period_and_body_query, limit + 1)
+        let (matches, more) = search_log(log, caller, &query, period_and_body_query, limit + 1)
             .await
             .map_err(ApiError::internal)?;
         list.messages.extend(matches);

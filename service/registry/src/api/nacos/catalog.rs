@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use diwan_core_auth::{Principal, Readable};
+use diwan_core_auth::{Principal, Readable, Writable};
 use diwan_wire_admin::catalog::{
     self as api, Catalog, CatalogQuery, CatalogService, EditEndpoint, EndpointList, EndpointQuery,
 };
@@ -110,6 +110,16 @@ impl RegistryHttp {
         })
         .await
         .map_err(ApiError::from)
+    }
+
+    /// Like [`Self::requested_service_instances`], for a caller who must be allowed to change them.
+    pub(super) async fn writable_service_instances(
+        &self,
+        call: &ApiRequest,
+    ) -> Result<(Writable<NacosName>, Vec<Instance>), ApiError> {
+        let (name, hosts) = self.requested_service_instances(call).await?;
+        let name = NacosName::clone(&name).authorize_write(call.extension()?)?;
+        Ok((name, hosts))
     }
 }
 
@@ -242,6 +252,7 @@ pub(in crate::api) async fn list_endpoints(
 }
 
 pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) -> Reply<Empty> {
+    let (name, mut hosts) = http.writable_service_instances(&call).await?;
     let EndpointQuery { ip, port, cluster } = call.query()?;
     let change = call.json::<EditEndpoint>()?;
 
@@ -264,9 +275,6 @@ pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) 
             "a key must not be empty",
         ));
     }
-
-    let (name, mut hosts) = http.requested_service_instances(&call).await?;
-    let name = NacosName::clone(&name).authorize_write(call.extension()?)?;
 
     hosts.retain(|host| {
         super::data::bare_ip(&host.ip) == super::data::bare_ip(&ip)

@@ -110,6 +110,7 @@ pub(in crate::api) async fn get_protection(
 }
 
 pub(in crate::api) async fn put_protection(http: RegistryHttp, call: ApiRequest) -> Reply<Empty> {
+    let (name, _) = http.writable_service_instances(&call).await?;
     let PutProtection { protect_threshold } = call.json()?;
     if protect_threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(ApiError::invalid_field(
@@ -118,8 +119,6 @@ pub(in crate::api) async fn put_protection(http: RegistryHttp, call: ApiRequest)
         ));
     }
 
-    let (name, _) = http.requested_service_instances(&call).await?;
-    NacosName::clone(&name).authorize_write(call.extension()?)?;
     let (setting, current) = http.stored_service(&name).await?;
 
     let change = |settings: ServiceSettings| {
@@ -134,6 +133,7 @@ pub(in crate::api) async fn put_protection(http: RegistryHttp, call: ApiRequest)
 }
 
 pub(in crate::api) async fn put_health_check(http: RegistryHttp, call: ApiRequest) -> Reply<Empty> {
+    let (name, hosts) = http.writable_service_instances(&call).await?;
     let PutHealthCheck {
         cluster,
         checker,
@@ -143,8 +143,6 @@ pub(in crate::api) async fn put_health_check(http: RegistryHttp, call: ApiReques
     let checker = checker.map(|checker| Checker::parse(&checker.to_string()));
     let checker = checker.transpose()?;
 
-    let (name, hosts) = http.requested_service_instances(&call).await?;
-    let name = NacosName::clone(&name).authorize_write(call.extension()?)?;
     if !hosts.iter().any(|host| host.cluster_name == cluster) {
         return Err(ApiError::missing("cluster", cluster));
     }

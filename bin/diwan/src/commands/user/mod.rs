@@ -1,5 +1,7 @@
 //! `diwan user`: manages the users of the console and of the client ports.
 
+mod grants;
+
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -41,6 +43,18 @@ enum Command {
         /// User name
         name: String,
     },
+    /// Give a user or a single sign-on group access to namespaces, applications or topics
+    Grant {
+        #[command(flatten)]
+        selection: grants::GrantSelection,
+        /// Also allow changes
+        #[arg(long)]
+        write: bool,
+    },
+    /// Remove grants from a user or a single sign-on group
+    Revoke(grants::GrantSelection),
+    /// List the grants of all users and single sign-on groups
+    Grants(Filter),
     /// Released spelling of `mq key put` and, without permissions, of `mq key delete`
     #[command(hide = true)]
     Key { name: String, may: Vec<String> },
@@ -48,6 +62,8 @@ enum Command {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Role {
+    /// Has only the rights that `user grant` gives
+    None,
     /// Reads everything except secrets
     Viewer,
     /// Also changes application data, such as configurations, jobs and topics
@@ -57,7 +73,7 @@ enum Role {
 }
 
 impl RunCommand for User {
-    const ABOUT: &'static str = "Manage users and their roles";
+    const ABOUT: &'static str = "Manage users, their roles and their grants";
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/config/v1");
@@ -74,6 +90,12 @@ impl RunCommand for User {
             Command::Delete { name } => api
                 .delete(&["users", &name])
                 .print_confirmation(format!("Deleted user {name}.")),
+            Command::Grant { selection, write } => selection.grant(api, write),
+            Command::Revoke(selection) => selection.revoke(api),
+            Command::Grants(filter) => api
+                .get(&["grants"])
+                .query(&filter.query())
+                .print(grants::format_grants),
             // The hidden `user key` command is an older spelling of `mq key delete` and `mq key
             // put`.
             Command::Key { name, may } if may.is_empty() => {
@@ -102,6 +124,7 @@ fn put_user(
     let existing = users.iter().find(|user| user.name == name);
 
     let role = match role {
+        Some(Role::None) => None,
         Some(Role::Viewer) => Some(UserRole::Viewer),
         Some(Role::Operator) => Some(UserRole::Operator),
         Some(Role::Admin) => Some(UserRole::Admin),

@@ -1,0 +1,127 @@
+//! `diwan config proposal`.
+
+use clap::Subcommand;
+use diwan_core_terminal::time::format_age;
+use diwan_core_terminal::{columns, line_diff};
+use diwan_wire_admin::Rows;
+use diwan_wire_admin::proposals::{Proposal, ProposalQuery, ProposalState, ProposedValue};
+use serde_json::json;
+
+use crate::Result;
+use crate::api::Api;
+use crate::options::Filter;
+
+#[derive(Subcommand)]
+pub(super) enum ProposalCommand {
+    /// List the undecided proposals, the newest first
+    List {
+        /// Also list the approved and rejected proposals
+        #[arg(long)]
+        all: bool,
+        /// List only this namespace
+        #[arg(long)]
+        namespace: Option<String>,
+        #[command(flatten)]
+        filter: Filter,
+    },
+    /// Show what an approval would change
+    Show {
+        /// ID of the proposal
+        id: String,
+    },
+    /// Make the change that another user has proposed
+    Approve {
+        /// ID of the proposal
+        id: String,
+    },
+    /// Reject or withdraw a proposal
+    Reject {
+        /// ID of the proposal
+        id: String,
+    },
+}
+
+impl ProposalCommand {
+    pub(super) fn run(self, api: Api<'_>) -> Result {
+        match self {
+            Self::List {
+                all,
+                namespace,
+                filter,
+            } => api
+                .get(&["proposals"])
+                .query(&filter.query())
+                .query(&ProposalQuery {
+                    namespace,
+                    open: !all,
+                })
+                .print(|list: Rows<Proposal>| format_proposals(&list.rows)),
+            Self::Show { id } => api.get(&["proposals", &id]).print(format_differences),
+            Self::Approve { id } => api
+                .post(&["proposals", &id, "approve"])
+                .print_confirmation(format!("Approved proposal {id}, and made its change.")),
+            Self::Reject { id } => api
+                .post(&["proposals", &id, "reject"])
+                .print_confirmation(format!("Rejected proposal {id}.")),
+        }
+    }
+}
+
+fn format_proposals(proposals: &[Proposal]) -> String {
+    let now_ms = diwan_core_clock::unix_ms();
+    let state_name = |state| match state {
+        ProposalState::Pending => "pending",
+        ProposalState::Outdated => "outdated",
+        ProposalState::Approved => "approved",
+        ProposalState::Rejected => "rejected",
+    };
+
+    columns!(for proposal in proposals;
+        "ID" => proposal.id, "NAME" => proposal.name, "CHANGE" => proposal.action,
+        "AUTHOR" => proposal.author, "AGE" => format_age(now_ms.saturating_sub(proposal.at_ms)),
+        "STATE" => state_name(proposal.state), "DECIDED BY" => proposal.decided_by)
+}
+
+fn format_differences(proposal: Proposal) -> String {
+    let mut text = format_proposals(std::slice::from_ref(&proposal));
+
+    for difference in proposal.differences {
+        let release = difference.gray.map(|name| format!("gray release {name}"));
+        let release = release.as_deref().unwrap_or("live release");
+        let verb = match (&difference.before, &difference.after) {
+            (None, _) => "Creates",
+            (_, None) => "Deletes",
+            _ => "Changes",
+        };
+        text += &format!("\n{verb} the {release}:\n");
+
+        let before = difference.before.unwrap_or_default();
+        let after = difference.after.unwrap_or_default();
+        text += &line_diff(&format_metadata(&before), &format_metadata(&after));
+        text += &line_diff(&before.content, &after.content);
+    }
+    text
+}
+
+/// Formats the metadata that is set, with one line for each field.
+fn format_metadata(
+    ProposedValue {
+        about, audience, ..
+    }: &ProposedValue,
+) -> String {
+    let audience = audience
+        .as_ref()
+        .map(|audience| json!(audience).to_string());
+    let fields = [
+        ("type", &about.kind),
+        ("tags", &about.tags),
+        ("description", &about.description),
+        ("application", &about.application),
+        ("encrypted data key", &about.encrypted_data_key),
+        ("audience", &audience.unwrap_or_default()),
+    ];
+
+    let fields = fields.iter().filter(|(_, value)| !value.is_empty());
+    let lines = fields.map(|(name, value)| format!("({name}) {value}\n"));
+    lines.collect()
+}

@@ -1,0 +1,112 @@
+//! `diwan user grant`, `revoke` and `grants`.
+
+use clap::Args;
+use diwan_core_terminal::columns;
+use diwan_wire_admin::Rows;
+use diwan_wire_admin::users::{PutGrant, UserGrant};
+
+use crate::Result;
+use crate::api::Api;
+
+/// A user or a single sign-on group, and the objects of some of its grants.
+#[derive(Args)]
+pub(super) struct GrantSelection {
+    /// User name
+    name: String,
+    /// NAME is a group of the single sign-on provider
+    #[arg(long)]
+    sso_group: bool,
+    #[command(flatten)]
+    objects: Objects,
+}
+
+#[derive(Args)]
+#[group(required = true)]
+struct Objects {
+    /// The configurations and services of NAMESPACE or NAMESPACE/GROUP; `*` is any name
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
+    namespace: Vec<String>,
+    /// The jobs and the traffic rules of an application; `*` is any name
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
+    application: Vec<String>,
+    /// A topic with its messages; the name may end with `*`
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
+    topic: Vec<String>,
+    /// A consumer group with its offsets and dead letters; the name may end with `*`
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
+    consumer_group: Vec<String>,
+}
+
+impl GrantSelection {
+    /// Gives the selected grants, or replaces them.
+    pub(super) fn grant(&self, api: Api<'_>, write: bool) -> Result {
+        let access = if write { "read and write" } else { "read" };
+        for path @ [_, name, _, namespace, group] in self.grant_paths() {
+            let line = format!("Granted {name} {access} access to {namespace}/{group}.");
+            let request = api.put(&path).json(&PutGrant { write });
+            request.print_confirmation(line)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the selected grants. Fails if the holder has none of them, because the name may be
+    /// mistyped, or a wider grant may still give the access.
+    pub(super) fn revoke(&self, api: Api<'_>) -> Result {
+        let held = api.get(&["grants"]).fetch::<Rows<UserGrant>>()?.rows;
+        let mut paths = self.grant_paths();
+        paths.retain(|[_, name, _, namespace, group]| {
+            held.iter().any(|grant| {
+                grant.sso_group == self.sso_group
+                    && [&grant.user, &grant.namespace, &grant.group] == [name, namespace, group]
+            })
+        });
+        if paths.is_empty() {
+            let name = &self.name;
+            return Err(format!("{name} has no such grant; see `diwan user grants`").into());
+        }
+
+        for path @ [_, name, _, namespace, group] in paths {
+            let line = format!("Revoked the access of {name} to {namespace}/{group}.");
+            api.delete(&path).print_confirmation(line)?;
+        }
+        Ok(())
+    }
+
+    fn grant_paths(&self) -> Vec<[&str; 5]> {
+        let Objects {
+            namespace,
+            application,
+            topic,
+            consumer_group,
+        } = &self.objects;
+
+        let mut objects = Vec::from_iter(
+            namespace
+                .iter()
+                .map(|name| name.split_once('/').unwrap_or((name, "*"))),
+        );
+        for (kind, names) in [
+            ("@jobs", application),
+            ("@rules", application),
+            ("@topics", topic),
+            ("@groups", consumer_group),
+        ] {
+            objects.extend(names.iter().map(|name| (kind, name.as_str())));
+        }
+
+        let holders = if self.sso_group {
+            "sso-groups"
+        } else {
+            "users"
+        };
+        let path = |(namespace, group)| [holders, &self.name, "grants", namespace, group];
+        objects.into_iter().map(path).collect()
+    }
+}
+
+pub(super) fn format_grants(grants: Rows<UserGrant>) -> String {
+    columns!(for grant in grants.rows;
+        "NAME" => grant.user, "KIND" => if grant.sso_group { "SSO group" } else { "user" },
+        "OBJECTS" => format!("{}/{}", grant.namespace, grant.group),
+        "ACCESS" => if grant.writes { "write" } else { "read" })
+}

@@ -1,0 +1,172 @@
+//! A protected namespace changes only when a second user approves.
+
+use serde_json::json;
+
+use super::node::{ALL_LOGINS, LoginNode, bearer_auth};
+use super::permissions::nacos_frame;
+use super::table::permission_rows;
+
+const ITEM: &str = "/config/v1/items/prod/g/d";
+
+/// Starts a node whose protected namespace `prod` has a live, an earlier and a gray release.
+fn start_protected(root: &std::path::Path) -> LoginNode {
+    let node = LoginNode::start(root, ALL_LOGINS, &[]);
+    node.add_user("admin", json!({ "role": "admin" }), &[]);
+    for name in ["ann", "bob"] {
+        node.add_user(name, json!({}), &["prod"]);
+    }
+
+    node.publish("dev/g/d", "from dev\n");
+    node.publish("prod/g/d", "first\n");
+    node.publish("prod/g/d", "second\n");
+    let gray = json!({ "content": "gray\n", "audience": { "percent": 5 } });
+    node.admin_request(&format!("PUT {ITEM}"), &gray);
+    node.server
+        .cli_ok(&["config", "namespace", "protect", "prod"]);
+    node
+}
+
+#[tokio::test]
+async fn no_route_or_protocol_changes_a_protected_namespace() {
+    let root = tempfile::tempdir().unwrap();
+    let node = start_protected(root.path());
+    let token = node.log_in("admin").await;
+    let admin = bearer_auth(&token);
+    let before = node.server.get(ITEM);
+
+    let source = json!({ "namespace": "dev", "group": "g", "data_id": "d" });
+    for (request, body) in [
+        (format!("PUT {ITEM}"), json!({ "content": "c" })),
+        (
+            format!("PUT {ITEM}-new?expected_version=0"),
+            json!({ "content": "c" }),
+        ),
+        (format!("DELETE {ITEM}"), json!({})),
+        (format!("POST {ITEM}/rollback"), json!({})),
+        (
+            format!("POST {ITEM}/rollout"),
+            json!({ "audience": { "percent": 99 } }),
+        ),
+        (format!("POST {ITEM}/promote"), json!({})),
+        (format!("POST {ITEM}/halt"), json!({})),
+        (
+            "POST /config/v1/namespaces/prod/clone?policy=overwrite".to_owned(),
+            json!({ "items": [source] }),
+        ),
+    ] {
+        // Even the loopback port, which has every right, is rejected.
+        let (status, response) = node.server.http(&request, &body.to_string());
+        assert!(
+            status == 409 && response.contains("approval_required"),
+            "{request}: {response}"
+        );
+    }
+
+    // Every route of Nacos that changes configurations gets a valid request for this one.
+    let nacos = node.connect("config.nacos").await;
+    let rows = permission_rows();
+    let rows = rows.iter().filter(|row| row.permission == "write");
+    let routes = rows.filter_map(|row| row.route());
+    let mut rejections = 0;
+    for (methods, path) in routes.filter(|(_, path)| path.contains("/cs/")) {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        for method in methods {
+            let request = format!(
+                "{method} {path}{separator}namespaceId=prod&tenant=prod&group=g&groupName=g\
+                 &dataId=d&content=c"
+            );
+            let response = nacos.send(&request, &admin, "").await;
+            rejections += usize::from(response.text().contains("is protected"));
+        }
+    }
+    assert!(rejections >= 6, "{rejections}");
+
+    let grpc = node.connect("config.nacos + 1000").await;
+    let headers = vec![("content-type", "application/grpc".to_owned())];
+    let setup = Some(nacos_frame("ConnectionSetupRequest", None));
+    let open = "POST /BiRequestStream/requestBiStream";
+    let mut stream = grpc.open(open, &headers, setup).await;
+    super::client::next_chunk(&mut stream).await;
+    for class in ["ConfigPublishRequest", "ConfigRemoveRequest"] {
+        let frame = nacos_frame(class, Some(&token));
+        let response = grpc.send("POST /Request/request", &headers, frame).await;
+        assert!(response.text().contains("is protected"), "{response:?}");
+    }
+
+    assert_eq!(node.server.get(ITEM), before);
+    assert_eq!(
+        node.server.get("/config/v1/items?namespace=prod")["total"],
+        1
+    );
+}
+
+#[test]
+fn a_second_user_reviews_and_approves_a_proposal() {
+    let root = tempfile::tempdir().unwrap();
+    let node = start_protected(root.path());
+    let live = || node.server.get(ITEM)["live"].clone();
+    let file = root.path().join("value");
+    std::fs::write(&file, "third\n").unwrap();
+
+    let run = |user, command: &str, is_allowed, expected: &str| {
+        let (code, output) = node.run_as(user, &format!("config {command}"));
+        assert!(
+            (code == 0) == is_allowed && output.contains(expected),
+            "{command}: {output}"
+        );
+        output
+    };
+    let propose = |command: &str| {
+        run("ann", &format!("{command} --propose"), true, "Proposed");
+        node.server.get("/config/v1/proposals")["rows"][0]["id"].to_string()
+    };
+
+    let put = format!("put prod/g/d {}", file.display());
+    run("ann", &put, false, "--propose");
+    let publish = propose(&put);
+    let promote = propose("rollout prod/g/d --all");
+    assert_eq!(live()["content"], "second\n");
+
+    let review = run("bob", &format!("proposal show {publish}"), true, "third");
+    assert!(review.contains("second"), "{review}");
+    let review = run(
+        "bob",
+        &format!("proposal show {promote}"),
+        true,
+        "gray release rollout",
+    );
+    assert!(review.contains("live release"), "{review}");
+
+    // Neither the author nor the loopback port, which has no user, can approve.
+    let approve = format!("proposal approve {publish}");
+    run("ann", &approve, false, "another user");
+    let request = format!("POST /config/v1/proposals/{publish}/approve");
+    assert_eq!(node.server.http(&request, "").0, 409);
+
+    run("bob", &approve, true, "Approved");
+    assert_eq!(
+        (&live()["content"], &live()["about"]["author"]),
+        (&json!("third\n"), &json!("ann"))
+    );
+    run("bob", &approve, false, "already been decided");
+
+    // The other proposal would now replace a value that its author has not seen.
+    run(
+        "bob",
+        &format!("proposal approve {promote}"),
+        false,
+        "changed in the meantime",
+    );
+    run("bob", "proposal list", true, "outdated");
+    run(
+        "ann",
+        &format!("proposal reject {promote}"),
+        true,
+        "Rejected",
+    );
+    assert_eq!(live()["content"], "third\n");
+
+    node.server
+        .cli_ok(&["config", "namespace", "unprotect", "prod"]);
+    run("ann", "delete prod/g/d", true, "Deleted");
+}

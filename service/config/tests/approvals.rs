@@ -1,0 +1,121 @@
+//! Tests of protected namespaces and of versions in the state machine.
+
+use diwan_service_config::state::{About, Command, Configs, Publish, Rejection};
+use diwan_storage_service_host::Service as _;
+
+use crate::releases::{TestLog, test_key};
+
+fn publish_command(content: &str) -> Command {
+    Command::Publish(Publish {
+        key: test_key(),
+        about: About::default(),
+        kept: Default::default(),
+        expected_md5: None,
+        gray: None,
+        content: content.into(),
+    })
+}
+
+fn propose_command(command: Command) -> Command {
+    Command::Propose {
+        author: "ann".to_owned(),
+        command: command.into(),
+    }
+}
+
+fn decide_command(id: u64, user: &str, is_approved: bool) -> Command {
+    Command::Decide {
+        id,
+        key: test_key(),
+        user: user.to_owned(),
+        is_approved,
+    }
+}
+
+fn protected_log() -> TestLog {
+    let mut log = TestLog::new();
+    log.version = Configs::version();
+    log.publish("one", None).unwrap();
+    let protect = Command::Protect {
+        namespace: String::new(),
+        is_protected: true,
+    };
+    log.apply(protect).unwrap();
+    log
+}
+
+#[test]
+fn the_log_rejects_a_direct_change_that_a_lagging_node_has_accepted() {
+    let mut log = protected_log();
+    let conditional = Command::If {
+        version: 1,
+        command: publish_command("two").into(),
+    };
+
+    for command in [publish_command("two"), conditional] {
+        let expected = Rejection::Protected("public".to_owned());
+        assert_eq!(log.apply(command), Err(expected));
+    }
+    assert_eq!(log.content_seen_by("").as_deref(), Some("one"));
+}
+
+#[test]
+fn protection_and_proposals_survive_a_snapshot() {
+    let mut log = protected_log();
+    let id = log
+        .apply(propose_command(publish_command("\"two\"\n")))
+        .unwrap();
+
+    let mut snapshot = Vec::new();
+    Configs::snapshot(&log.state)(&mut snapshot).unwrap();
+    let restored = Configs::restore(&log.state, &mut &*snapshot, &mut Vec::new()).unwrap();
+    assert_eq!(restored, *log.state.lock());
+
+    *log.state.lock() = restored;
+    log.apply(decide_command(id, "bob", true)).unwrap();
+    assert_eq!(log.content_seen_by("").as_deref(), Some("\"two\"\n"));
+}
+
+#[test]
+fn a_version_detects_a_change_of_only_the_metadata() {
+    let mut log = TestLog::new();
+    log.version = Configs::version();
+    let publish_if = |version| Command::If {
+        version,
+        command: publish_command("one").into(),
+    };
+
+    let created = log.apply(publish_if(0)).unwrap();
+    assert_eq!(log.apply(publish_if(0)), Err(Rejection::Outdated));
+
+    // This release has the same content, but a description.
+    let described = log.publish("one", None).unwrap();
+    assert_eq!(log.apply(publish_if(created)), Err(Rejection::Outdated));
+    log.apply(publish_if(described)).unwrap();
+}
+
+#[test]
+fn the_number_of_stored_proposals_is_bounded() {
+    let mut log = protected_log();
+    let mut rejected = 0;
+
+    for _ in 0..3 {
+        let mut ids = Vec::new();
+        let error = loop {
+            match log.apply(propose_command(publish_command("two"))) {
+                Ok(id) => ids.push(id),
+                Err(error) => break error,
+            }
+        };
+        assert_eq!((error, ids.len()), (Rejection::TooManyProposals, 200));
+
+        for id in ids {
+            log.apply(decide_command(id, "ann", false)).unwrap();
+            rejected += 1;
+        }
+        assert_eq!(
+            log.state.lock().approvals().proposals.len(),
+            rejected.min(500)
+        );
+    }
+}
