@@ -95,6 +95,7 @@ fn the_kept_demo_has_data_in_every_system() {
     check_calls_reach_only_registered_instances(&demo);
     check_a_run_can_be_killed(&demo);
     check_links_between_objects_and_traces(&demo);
+    check_each_request_of_a_checkout_has_its_own_span(&demo);
 
     // Ctrl-C stops the demo and its node.
     send_signal(demo.process.0.id(), Signal::INT);
@@ -192,4 +193,22 @@ fn check_links_between_objects_and_traces(demo: &Demo) {
     );
     assert_eq!(traces[0]["trace"], run["trace"]);
     demo.wait_for_field("/mq/v1/messages?key=order-60", "/messages/0/trace");
+}
+
+fn check_each_request_of_a_checkout_has_its_own_span(demo: &Demo) {
+    let is_request = |span: &&Value| span["service"] == "bank-gateway" && span["kind"] == "server";
+    let find_complete_trace = || {
+        let traces = demo.send("GET /observe/v1/traces?operation=POST%20/checkout", "");
+        traces.as_array()?.iter().find_map(|summary| {
+            let id = summary["trace"].as_str()?;
+            let trace = demo.send(&format!("GET /observe/v1/traces/{id}"), "");
+            let requests = trace["spans"].as_array()?.iter().filter(is_request);
+            let requests = Vec::from_iter(requests.cloned());
+            (requests.len() == 2).then_some(requests)
+        })
+    };
+
+    let requests = eventually_value(find_complete_trace, Option::is_some).unwrap();
+    assert_ne!(requests[0]["span"], requests[1]["span"]);
+    assert_ne!(requests[0]["parent"], requests[1]["parent"]);
 }
