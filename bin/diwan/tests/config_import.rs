@@ -154,7 +154,7 @@ async fn imported_users_log_in_on_every_port_with_their_permissions() {
     let credentials = "name=nacos&password=nacos";
     let console = node.connect("console.listen").await;
     let login = console.send("POST /login", &vec![], credentials).await;
-    assert_eq!(login.status, 200, "{}", login.text());
+    assert_eq!(login.headers["location"], "/");
 
     let credentials = json!({ "username": "nacos", "password": "nacos" }).to_string();
     let headers = vec![("content-type", "application/json".to_owned())];
