@@ -142,7 +142,7 @@ const FORMS = {
 };
 
 for (const [kind, form] of Object.entries(FORMS)) {
-  test(`the form of a ${kind} merges a concurrent change`, async (page, t, language) => {
+  test(`the ${kind} form merges a concurrent change`, async (page, t, language) => {
     const name = `${kind.replace(" ", "-")}-${language}`;
     await form.create(name);
     await open(page, form.route(name));
@@ -159,7 +159,7 @@ for (const [kind, form] of Object.entries(FORMS)) {
     const write = page.waitForRequest((request) => request.method() !== "GET" && !request.url().endsWith("/check"));
     await submit(dialog);
     assert.deepEqual(await form.result(name), form.expected);
-    if (!["user", "namespace"].includes(kind)) assert.match((await write).url(), /expected_version=[1-9]/);
+    assert.match((await write).url(), /expected_version=[1-9]/);
   });
 }
 

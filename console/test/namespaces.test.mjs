@@ -31,6 +31,16 @@ test("the history of a configuration has its clone, and nothing of another names
   assert.equal(await page.locator("tbody tr").count(), 2);
 });
 
+test("a namespace that exists only through its configurations can be given a name", async (page, t, language) => {
+  const id = `implicit-${language}`;
+  await node.api("PUT", item(id, "a.yaml"), { content: "a: 1\n" });
+  await open(page, "/namespaces");
+  const dialog = await openDialog(row(page, id), t("Edit"));
+  await dialog.getByLabel(t("Name")).fill("Named");
+  await submit(dialog);
+  await shows(row(page, id), "Named");
+});
+
 test("promoting a gray release that is older than the current release needs a confirmation", async (page, t, language) => {
   const target = item("dev", `gray-${language}.yaml`);
   await node.api("PUT", target, { content: "color: blue\n" });

@@ -43,7 +43,9 @@ test("task 9: take an instance offline, and a whole host", async (page) => {
   await submit(dialog);
   await until("the instance to be hidden", async () => (await discover("payments")).length === 1);
   assert.equal((await discover("payments"))[0].port, providers[1].port);
-  await node.shell(await (await openDialog(row(page, addresses[0]), "Bring online")).locator("code").innerText());
+  const online = await openDialog(row(page, addresses[0]), "Bring online");
+  await node.shell(await online.locator("code").innerText());
+  await online.getByRole("button", { name: "Cancel" }).click();
   await shows(row(page, addresses[0]), "Healthy");
   assert.equal((await discover("payments")).length, 2);
 

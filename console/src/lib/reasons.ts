@@ -73,4 +73,9 @@ export const reasons = defineMessages({
   weak_password: [(a: Args) => `The password must have at least ${a.length_min} characters.`, (a) => `密码至少需要 ${a.length_min} 个字符。`],
   wrong_password: ["The current password is wrong.", "当前密码错误。"],
   last_admin: [(a: Args) => `${a.name} is the only administrator.`, (a) => `${a.name} 是唯一的管理员。`],
+  approval_required: [
+    (a: Args) => `The namespace ${a.namespace} is protected. A second user must approve this change.`,
+    (a) => `命名空间 ${a.namespace} 受保护，此变更需要另一位用户审批。`,
+  ],
+  own_proposal: ["You cannot approve your own change.", "不能审批自己提交的变更。"],
 }) satisfies Record<Reason, unknown>;

@@ -32,7 +32,7 @@
     return form.role ? cli("user", "put", form.name, { role: form.role, namespace }) : cli("config", "user", "put", form.name);
   });
 
-  function toStored({ name, role, namespaces, version }: User & { version?: number }) {
+  function toStored({ name, role, namespaces, version }: User) {
     return { form: { name, password: "", role: role ?? null, namespaces: namespaces.join(", ") }, version };
   }
 

@@ -17,14 +17,14 @@
     { title: common.actions, hideTitle: true },
   ];
 
-  const toStored = ({ id, name, description, version }: Namespace & { version?: number }) => ({ form: { id, name, description }, version });
   const edit = new Edit({
     blank: { id: "", name: "", description: "" },
     labels: { id: m.namespaceId, name: common.name, description: common.description },
     async read({ id }) {
       const { namespaces } = await get<NamespaceList>(url("/config/v1/namespaces", { contains: id }));
       const stored = namespaces.find((namespace) => namespace.id === id);
-      return stored && toStored(stored);
+      // A namespace that exists only through its configurations has the version 0.
+      return stored && { form: { id, name: stored.name, description: stored.description }, version: stored.version, source: stored };
     },
   });
   const form = $derived(edit.form);
@@ -33,7 +33,7 @@
     command: form.id && cli("config", "namespace", "put", form.id, { name: form.name, description: form.description }),
     run: () =>
       edit.save(({ id, ...settings }, { version }) =>
-        put(url(path`/config/v1/namespaces/${id}`, { expected_version: version }), { ...settings, create: version === 0 }),
+        put(url(path`/config/v1/namespaces/${id}`, { expected_version: version }), { ...settings, create: !edit.base.source }),
       ),
     done: m.savedNamespace(form.id),
   });

@@ -4,7 +4,7 @@
   import { common, links, navigate, optionsOf } from "../../lib";
   import { Action, ErrorNotice, Field } from "../../ui";
   import { itemLabel, itemName } from "../configs/item";
-  import { FIELDS, KINDS, pruned, write, type Kind, type Rule } from "./fields";
+  import { FIELDS, pruned, write, type Kind, type Rule } from "./fields";
   import { kindNames, m, sourceNames } from "./messages";
   import { replaced, type RuleBook } from "./rule-book";
   import { commandsOf, followRules, publishChange, withSource, type EnforcedRules } from "./rule-sources";
@@ -39,7 +39,7 @@
 
   function onopen() {
     app = fixedApp ?? "";
-    const isGateway = KINDS.find((one) => known?.book.local[one]?.length)?.startsWith("gw-");
+    const isGateway = known?.book.local["gw-flow"]?.length && !known.book.local.flow?.length;
     kind = isGateway ? "gw-flow" : "flow";
     rule = resource ? { resource } : {};
     configName = "";
