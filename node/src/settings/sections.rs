@@ -67,7 +67,7 @@ section! { ClientSecurity {
 
 section! { Console {
     /// HTTPS address of the console and admin API for remote users, such as 0.0.0.0:8790; requires
-    /// a login (`diwan user add`); disabled if unset
+    /// a login (`diwan user put`); disabled if unset
     listen: Option<SocketAddr> = None,
     /// certificate chain of the console (PEM file); default: security.certificate, or else
     /// tls.certificate

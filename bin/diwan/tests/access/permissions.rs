@@ -22,11 +22,11 @@ use crate::support::remoting;
 
 /// The callers that each permission accepts. All others must be rejected.
 fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'static str> {
-    // Besides the users that `with_role` adds for a role, each permission names the grantees that it
-    // accepts. `other-grantee` has grants of every kind, but on other objects.
-    let with_role = |role, grantees: &[&'static str]| {
-        let mut accepted = accepted_callers(role, callers);
-        accepted.extend(grantees);
+    // Most permissions accept the callers of a stricter one, and some more. `other-grantee` has
+    // grants of every kind, but on other objects.
+    let extend = |stricter_permission, more: &[&'static str]| {
+        let mut accepted = accepted_callers(stricter_permission, callers);
+        accepted.extend(more);
         accepted
     };
     let writer = match permission.rsplit(' ').next() {
@@ -38,24 +38,24 @@ fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'st
 
     let names: &[&str] = match permission {
         "none" => callers,
-        "login" => return with_role("any right", &["nobody"]),
-        "any right" => return with_role("any role", &GRANTEES),
-        "any role" => return with_role("viewer", &["limited", "other-limited"]),
-        "read" => return with_role("viewer", &[writer, "read-grantee", "limited"]),
+        "login" => return extend("any right", &["nobody"]),
+        "any right" => return extend("any role", &GRANTEES),
+        "any role" => return extend("viewer", &["limited", "other-limited"]),
+        "read" => return extend("viewer", &[writer, "read-grantee", "limited"]),
         "read some namespaces" => {
-            return with_role("any role", &[writer, "read-grantee", "other-grantee"]);
+            return extend("any role", &[writer, "read-grantee", "other-grantee"]);
         }
         "read jobs" | "read rules" | "read queue" => {
-            return with_role("viewer", &[writer, "read-grantee"]);
+            return extend("viewer", &[writer, "read-grantee"]);
         }
         "read some jobs" | "read some rules" | "read some queue" => {
-            return with_role("viewer", &[writer, "read-grantee", "other-grantee"]);
+            return extend("viewer", &[writer, "read-grantee", "other-grantee"]);
         }
         "write" | "write jobs" | "write rules" | "write queue" => {
-            return with_role("operator", &[writer]);
+            return extend("operator", &[writer]);
         }
         "write some namespaces" | "write some rules" => {
-            return with_role("operator", &[writer, "other-grantee"]);
+            return extend("operator", &[writer, "other-grantee"]);
         }
         "viewer" => &["viewer", "operator", "admin"],
         "operator" => &["operator", "admin"],
@@ -63,19 +63,12 @@ fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'st
         "signature" => &["application"],
         "job token" => &["executor"],
         "bearer token" => &["exporter"],
-        "key" => &[
-            "other-key",
-            "producer",
-            "reader",
-            "member",
-            "consumer",
-            "root",
-        ],
-        "read topic" => &["reader", "consumer", "root"],
-        "use topic" => &["producer", "reader", "consumer", "root"],
-        "send" => &["producer", "root"],
-        "group" => &["member", "consumer", "root"],
-        "consume" => &["consumer", "root"],
+        "key" => &callers[4..],
+        "read topic" => &["reader", "consumer", "granted", "granted-reader", "root"],
+        "use topic" => return extend("read topic", &["producer"]),
+        "send" => &["producer", "granted", "root"],
+        "group" => &["member", "consumer", "granted", "root"],
+        "consume" => &["consumer", "granted", "root"],
         "admin key" => &["root"],
         other => panic!("unknown permission {other}"),
     };
@@ -111,8 +104,9 @@ const HTTP_CALLERS: [&str; 17] = [
     "executor",
     "exporter",
 ];
-/// The queue has access keys instead of users. A user's password must not work as a key.
-const QUEUE_CALLERS: [&str; 10] = [
+/// The queue has access keys instead of users. A user's password must not work as a key, so the
+/// first four callers have none.
+const QUEUE_CALLERS: [&str; 12] = [
     "anonymous",
     "viewer",
     "operator",
@@ -122,6 +116,8 @@ const QUEUE_CALLERS: [&str; 10] = [
     "reader",
     "member",
     "consumer",
+    "granted",
+    "granted-reader",
     "root",
 ];
 
@@ -196,6 +192,12 @@ impl Fixture {
                 "consume:orders group:billing",
             ),
             ("root", "message-keys/root", "admin"),
+            ("granted", "message-keys/granted", "user:queue-grantee"),
+            (
+                "granted-reader",
+                "message-keys/granted-reader",
+                "user:read-grantee",
+            ),
         ] {
             let rights = json!({ "may": rights.split(' ').collect::<Vec<_>>() });
             let key = node.admin_request(&format!("PUT /config/v1/{path}"), &rights);

@@ -308,7 +308,7 @@ impl BankProcesses {
 The services are still running, next to a sample shop with some deliberate problems.
 Open the console at http://{admin}/, or try:
   {diwan} call bolt://{account} com.diwan.bank.Accounts:1.0:{shard} view '["A0042"]'
-  {diwan} registry services --admin {admin}
+  {diwan} registry list --admin {admin}
   {diwan} {list} list --admin {admin}
   {diwan} guard top --admin {admin}
   curl http://{gateway}/accounts/A0042

@@ -57,7 +57,7 @@ async fn require_operator(
 
     let reject = |status, reason: &str| {
         let advice =
-            "send the name and password of an operator (diwan user add NAME --role operator)";
+            "send the name and password of an operator (diwan user put NAME --role operator)";
         switches::failure_response(status, format!("{reason}: {advice}"))
     };
     operators
