@@ -3,7 +3,7 @@
   import { connection } from "./lib/stream.svelte";
   import Header from "./shell/Header.svelte";
   import { m } from "./shell/messages";
-  import { disabledRole, ENTRIES } from "./shell/navigation";
+  import { disabledRole, ENTRIES, isVisible, lockReason } from "./shell/navigation";
   import SearchBox from "./shell/SearchBox.svelte";
   import Shortcuts from "./shell/Shortcuts.svelte";
   import Sidebar from "./shell/Sidebar.svelte";
@@ -59,6 +59,8 @@
           <Page title={m[entry.label]}>
             <div class="card"><Empty icon="info" title={m.disabled} hint={m.disabledHint(disabledRole(entry) ?? "")} /></div>
           </Page>
+        {:else if entry && !isVisible(entry)}
+          <Page title={m[entry.label]}><div class="card"><Empty icon="lock" title={lockReason(entry)} /></div></Page>
         {:else if entry}
           {#await entry.load()}
             <Skeleton />

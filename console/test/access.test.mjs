@@ -56,8 +56,8 @@ test("task 25: manage users and their roles", {}, async (page) => {
 
   await page.getByRole("link", { name: "Grants" }).click();
   dialog = await openDialog(page, "Add grant");
-  await dialog.getByLabel("User").selectOption("olga");
-  await dialog.getByLabel("Namespace").fill("dev");
+  await dialog.getByLabel("User", { exact: true }).selectOption("olga");
+  await dialog.getByLabel("Namespace").selectOption("dev");
   await submit(dialog);
   assert.deepEqual((await user("olga")).grants, [{ namespace: "dev", group: "*", writes: false }]);
   await submit(await openDialog(row(page, "olga"), "Revoke"));

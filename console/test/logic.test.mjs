@@ -9,6 +9,7 @@ function load(file) {
   const { outputText } = ts.transpileModule(source, { compilerOptions: { module: "esnext", target: "esnext" } });
   return import(`data:text/javascript,${encodeURIComponent(outputText)}`);
 }
+const { isAllowed, scopes } = await load("lib/rights.ts");
 const { mergeText } = await load("lib/merge.ts");
 const { durationTicks } = await load("ui/chart/ticks.ts");
 
@@ -37,4 +38,29 @@ test("the ticks of durations are round in their unit", () => {
   assert.deepEqual(durationTicks(0, 440_000, 5), [0, 120_000, 240_000, 360_000]);
   assert.deepEqual(durationTicks(0, 4e8, 3), [0, 172_800_000, 345_600_000]);
   assert.deepEqual(durationTicks(0, Infinity, 5), []);
+});
+
+test("rights are evaluated as on the node", () => {
+  const withRight = (namespace, group, item = "*") => ({ role: null, rights: [{ namespace, group, item, writes: true }] });
+  const limitedViewer = { role: "viewer", namespaces: ["dev"] };
+  const config = (namespace, group, data_id) => scopes.config({ namespace, group, data_id });
+  const cases = [
+    [withRight("public", "*"), config("", "G", "a"), true],
+    [withRight("dev", "G"), config("dev"), true],
+    [withRight("dev", "G"), config("dev", "*", "*"), false],
+    [withRight("*", "*"), scopes.jobs(), false],
+    [withRight("@jobs", "*"), scopes.config(), false],
+    [withRight("@jobs", "shop"), scopes.rules("shop"), false],
+    [withRight("@jobs", "shop"), scopes.jobs(""), false],
+    [withRight("@jobs", "shop*"), scopes.jobs("shop-eu"), false],
+    [withRight("@topics", "orders-*"), scopes.topic("orders-eu"), true],
+    [withRight("dev*", "*", "config/a*a"), config("dev2", "G", "aba"), true],
+    [withRight("dev*", "*", "config/a*a"), config("dev2", "G", "a"), false],
+    [withRight("dev", "*", "config/*"), scopes.service(), false],
+    [limitedViewer, config("dev"), true],
+    [limitedViewer, config("prod"), false],
+    [limitedViewer, scopes.topic(), false],
+  ];
+  for (const [user, scope, expected] of cases) assert.equal(isAllowed(user, scope, "read"), expected, JSON.stringify([user, scope]));
+  assert.equal(isAllowed({ role: "viewer" }, scopes.config(), "write"), false);
 });

@@ -9,9 +9,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Provider from "oidc-provider";
 import { chromium } from "playwright-core";
+import { serveBuild } from "./support/browser.mjs";
 
 const [diwan, executablePath = "/usr/bin/chromium"] = process.argv.slice(2);
-const GROUPS = { ann: ["staff", "platform"], olga: ["oncall"], vera: ["staff"], "<b>eve": ["guests"] };
+const GROUPS = { ann: ["staff", "platform"], olga: ["oncall"], vera: ["staff"], dana: ["/teams/shop"], "<b>eve": ["guests"] };
 const SECRET = "a secret: with + and %";
 
 // Each address is a site of its own for the browser, so its SameSite rules apply.
@@ -105,11 +106,11 @@ async function logIn(user) {
   return { page, status: (await callback).status() };
 }
 
-async function expectRole(user, role) {
+async function expectRole(user, role, more = {}) {
   const { page, status } = await logIn(user);
   assert.equal(status, 200, user);
   await page.waitForURL((url) => url.pathname === "/");
-  assert.deepEqual(await (await page.request.get(`${publicUrl}/whoami`)).json(), { name: `oidc:${user}`, role, has_password: false });
+  assert.deepEqual(await (await page.request.get(`${publicUrl}/whoami`)).json(), { name: `oidc:${user}`, role, has_password: false, ...more });
   return page;
 }
 
@@ -184,6 +185,17 @@ try {
     assert.equal((await page.request.get(`${publicUrl}/whoami`)).status(), 401);
   }
 
+  // A group that has only grants can log in, and change only those objects.
+  execFileSync(diwan, ["user", "grant", "/teams/shop", "--sso-group", "--namespace", "dev", "--write", "--admin", first]);
+  const developer = await expectRole("dana", null, { rights: [{ namespace: "dev", group: "*", item: "*", writes: true }] });
+  const publish = (namespace) => developer.request.put(`${publicUrl}/config/v1/items/${namespace}/SHOP/app.yaml`, { data: { content: "a: 1" } });
+  assert.deepEqual([(await publish("dev")).status(), (await publish("prod")).status()], [200, 403]);
+  if (process.env.CONSOLE_BUILD) await serveBuild(developer.context(), process.env.CONSOLE_BUILD);
+  await developer.goto("about:blank");
+  await developer.goto(`${publicUrl}/#/configs/dev/SHOP/app.yaml`);
+  await developer.getByRole("button", { name: "Edit", disabled: false }).waitFor();
+  assert.equal(await developer.getByRole("link", { name: "Cluster" }).count(), 0);
+
   // A callback works on another node, once, and only with the cookie of its own login.
   const [own, other] = [await authorize("ann"), await authorize("ann")];
   await expectFailure(own.callback, "", 400, /another browser/);
@@ -207,7 +219,7 @@ try {
     handler = provider(algorithm, { hasGroupsInToken: true });
     await expectRole("olga", "operator");
   }
-  assert.equal(await metric("logins"), 5);
+  assert.equal(await metric("logins"), 6);
   assert(!log.join("").includes(SECRET));
   console.log("OpenID Connect: ok");
 } catch (error) {

@@ -2485,6 +2485,8 @@ export interface TransferReport {
   written: number;
   /** The number of items that were proposed instead. */
   proposed: number;
+  /** Whether the namespace is protected, so that the items can only be proposed. */
+  needs_approval: boolean;
   /** Whether an invalid entry, or a conflict under the policy `abort`, stops the transfer. */
   aborted: boolean;
   /** The files of the archive that are not configurations. */

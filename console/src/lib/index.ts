@@ -1,3 +1,4 @@
+export { Approval, approvalFlags } from "./approval";
 export { cli, curl, shellQuote } from "./cli";
 export { clock } from "./clock.svelte";
 export { Edit, type EditState, type Stored } from "./edit.svelte";
@@ -10,11 +11,12 @@ export { ListView, pagedList, type PagedList, type Rows } from "./list.svelte";
 export { fetched, holdUpdates, live, poll, pollWith, refresh, repeat, type Resource } from "./live.svelte";
 export { isSame } from "./merge";
 export { common, roleNames } from "./messages";
-export { namespaceId, namespaceLabel, PUBLIC_NAMESPACE } from "./namespaces.svelte";
+export { isProtected, namespaceId, namespaceLabel, PUBLIC_NAMESPACE } from "./namespaces.svelte";
 export { del, get, isJson, parseJson, path, post, put, send, url, type Query } from "./request";
 export { href, navigate, param, route, setQuery, withQuery } from "./router.svelte";
 export { fromTimeInput, HOUR_MS, MINUTE_MS, Period, toTimeInput } from "./period.svelte";
 export { selector } from "./promql";
+export { scopes, type Scope } from "./rights";
 export { session } from "./session.svelte";
 export { theme } from "./theme.svelte";
 export { toast } from "./toast.svelte";

@@ -9,6 +9,7 @@ export const links = {
   service: (service: string) => href(["services", service]),
   /** Opens the timeline of the service or application with this name. The namespace and the group select among several. */
   timeline: (name: string, where: { namespace?: string; group?: string } = {}) => href(["services", "named", name], where),
+  proposal: (id: number) => href(["proposals", id]),
   chart: (query: string) => href("metrics", { query }),
   job: (name: string) => href(["jobs", name]),
   run: (id: string | number) => href(["runs", id]),

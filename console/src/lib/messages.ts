@@ -46,3 +46,17 @@ export const roleNames = defineMessages({
   operator: ["Operator", "运维人员"],
   admin: ["Administrator", "管理员"],
 });
+
+export const accessMessages = defineMessages({
+  needsRole: [(role: string) => `Requires the role ${role}`, (role) => `需要“${role}”角色`],
+  needsGrant: [(objects: string) => `Requires write access to ${objects}`, (objects) => `需要写权限：${objects}`],
+});
+
+export const scopeNames = defineMessages({
+  config: ["configurations", "配置"],
+  naming: ["services", "服务"],
+  jobs: ["an application's jobs", "应用的任务"],
+  rules: ["an application's rules", "应用的规则"],
+  topics: ["topics", "主题"],
+  groups: ["consumer groups", "消费者组"],
+});

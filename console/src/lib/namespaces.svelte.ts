@@ -1,4 +1,4 @@
-// Names and colours of namespaces.
+// Names, colours and protection of namespaces.
 
 import { loadPreference, savePreference } from "./storage";
 
@@ -16,6 +16,17 @@ const GENERATED_ID = /^[\da-f]{8}(-?[\da-f]{4}){3}-?[\da-f]{12}$/i;
 
 let changes = $state(0);
 let names: ReadonlyMap<string, string> = $state.raw(new Map());
+let protectedIds: string[] = $state.raw([]);
+
+export const isProtected = (stored: string) => protectedIds.includes(namespaceId(stored));
+
+export function setProtectedNamespaces(ids: string[]): void {
+  protectedIds = ids;
+}
+
+export function markProtected(stored: string): void {
+  protectedIds = [...protectedIds, namespaceId(stored)];
+}
 
 export function setNamespaceNames(byId: ReadonlyMap<string, string>): void {
   names = byId;

@@ -9,6 +9,7 @@ type Args = Record<string, string>;
 const NOUNS: Record<string, string> = {
   configuration: "配置",
   release: "版本",
+  proposal: "变更申请",
   namespace: "命名空间",
   group: "分组",
   data_id: "Data ID",

@@ -2,6 +2,7 @@
 
 import { RequestError } from "./errors";
 import { parseJson, send } from "./request";
+import { session } from "./session.svelte";
 
 export interface Update {
   body?: unknown;
@@ -12,8 +13,8 @@ export interface Update {
 
 type Listener = (update: Update) => void;
 
-/** Watched on every page, so that the connection indicator works on pages without live data. */
-const HEARTBEAT_PATH = "/livez";
+/** Watched on every page, so that the connection indicator works on pages without live data. `/livez` needs a role. */
+const heartbeatPath = () => (session.hasLogin && !session.user?.role ? "/overview" : "/livez");
 const RECONNECT_MS = 2000;
 
 class Connection {
@@ -32,6 +33,8 @@ const polledWarnings = new Map<object, string>();
 // An effect's teardown reads the previous value of reactive state, so the comparison uses this copy.
 let shownWarnings = "";
 let source: EventSource | undefined;
+/** True if the stream was opened without subscriptions. It has dropped its first response, which a new subscriber needs. */
+let isHeartbeatOnly = false;
 let timer: ReturnType<typeof setTimeout> | undefined;
 
 /** Calls `listener` with each new response for `path`. Returns a function that unsubscribes. */
@@ -90,9 +93,11 @@ function connect(): void {
   collectWarnings();
   // Browsers allow six connections per host. If hidden tabs kept their streams, six tabs would block all other requests.
   if (document.hidden) return source?.close();
-  const paths = subscriptions.size ? [...subscriptions.keys()].sort() : [HEARTBEAT_PATH];
+  const paths = subscriptions.size ? [...subscriptions.keys()].sort() : [heartbeatPath()];
   const target = new URL(`/watch?${new URLSearchParams(paths.map((path) => ["path", path]))}`, location.href).href;
-  if (source?.url === target && source.readyState !== EventSource.CLOSED) return;
+  if (source?.url === target && source.readyState !== EventSource.CLOSED && isHeartbeatOnly === !subscriptions.size) return;
+
+  isHeartbeatOnly = !subscriptions.size;
   source?.close();
   const stream = new EventSource(target);
   source = stream;
@@ -111,5 +116,8 @@ function connect(): void {
   };
 }
 
-document.addEventListener("visibilitychange", connect);
-connectAfter(0);
+/** Opens the stream. The session must be loaded. */
+export function startStream(): void {
+  document.addEventListener("visibilitychange", connect);
+  connectAfter(0);
+}

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { formatCompact, href, poll } from "../lib";
-  import type { Overview } from "../lib/api";
+  import { formatCompact, href, poll, session, type Rows } from "../lib";
+  import type { Overview, Proposal } from "../lib/api";
   import { Icon } from "../ui";
   import { m } from "./messages";
   import { GROUPS, isVisible, type Entry } from "./navigation";
@@ -8,8 +8,10 @@
   const { current }: { current: Entry | undefined } = $props();
 
   const overview = poll<Overview>("/overview", 30_000);
+  const proposals = poll<Rows<Proposal>>(() => session.shows("config") && "/config/v1/proposals?open=true&limit=0&count=true", 30_000);
   const problems: Record<string, number | undefined> = $derived({
     services: overview.data?.unavailable_services?.count,
+    proposals: proposals.data?.total ?? undefined,
     jobs: overview.data?.failing_jobs?.count,
     traffic: overview.data?.open_breakers?.count,
     transactions: overview.data?.stuck_transactions?.count,

@@ -7,6 +7,7 @@
 
   const id = $props.id();
   const name = $derived(session.user?.name ?? "");
+  const role = $derived(session.user?.role);
   let isChanging = $state(false);
   let form = $state({ old_password: "", new_password: "", repeated: "" });
 
@@ -20,7 +21,7 @@
   <Icon name="user" /><span class="name">{name}</span>
 </button>
 <div {id} class="card" popover>
-  <p><strong class="truncate">{name}</strong><span class="muted small">{translate(roleNames, session.user?.role ?? "")}</span></p>
+  <p><strong class="truncate">{name}</strong><span class="muted small">{role ? translate(roleNames, role) : m.grantsOnly}</span></p>
   {#if session.user?.has_password}
     <button type="button" class="ghost" onclick={startChange}><Icon name="lock" />{m.changePassword}</button>
   {/if}
@@ -31,7 +32,7 @@
   title={m.changePassword}
   effect={m.passwordEffect}
   submit={m.changePassword}
-  role="viewer"
+  role={null}
   run={() => post("/password", { old_password: form.old_password, new_password: form.new_password })}
   ondone={openLogin}
 >

@@ -1,7 +1,7 @@
 // The entries of the side navigation, and the page area that serves each of them.
 
 import type { Component } from "svelte";
-import { session } from "../lib";
+import { scopes, session, type Scope } from "../lib";
 import type { NodeRole } from "../lib/session.svelte";
 import type { IconName } from "../ui/icons";
 import { m } from "./messages";
@@ -41,6 +41,7 @@ export const GROUPS: { label?: Label; entries: Entry[] }[] = [
     entries: [
       { path: "services", label: "services", icon: "service", key: "s", load: services },
       { path: "configs", label: "configs", icon: "config", key: "f", load: configs },
+      { path: "proposals", label: "proposals", icon: "check", load: configs },
       { path: "namespaces", label: "namespaces", icon: "layers", load: configs },
     ],
   },
@@ -118,10 +119,23 @@ export function disabledRole({ load }: Entry): NodeRole | undefined {
   return role && session.disabledRoles.includes(role) ? role : undefined;
 }
 
+/** The pages that need more than some right in their area. */
+const PAGE_SCOPES: Record<string, Scope> = {
+  workflows: scopes.jobs("*"),
+  topics: scopes.topic(),
+  messages: scopes.topic(),
+  groups: scopes.consumerGroup(),
+};
+
 /** Returns false for pages that are disabled, or on which the user may read nothing. */
-export function isVisible(entry: Entry): boolean {
-  const { path, load } = entry;
-  if (disabledRole(entry)) return false;
-  if (session.isRestricted) return ["", "services", "configs"].includes(path);
-  return load !== access || session.can("admin");
+export function isVisible({ path, load }: Entry): boolean {
+  if (load === access) return session.can("admin");
+  if (load === cluster) return session.can("viewer");
+
+  const role = NODE_ROLES.get(load);
+  const scope = PAGE_SCOPES[path];
+  return (!role || session.shows(role)) && (!scope || session.mayRead(scope));
 }
+
+/** Returns the reason why the user may not open a page that is not visible. */
+export const lockReason = ({ load }: Entry) => (load === access ? m.adminOnly : m.noAccess);

@@ -1,10 +1,9 @@
-<!-- @component A button that opens a `Dialog`. It is disabled if the user's role is too low. -->
+<!-- @component A button that opens a `Dialog`. It is disabled, with the reason, if the user may not perform the action. -->
 <script lang="ts" generics="Result">
-  import { roleNames, session } from "../lib";
+  import { session, type Scope } from "../lib";
   import Dialog from "./Dialog.svelte";
   import Icon from "./Icon.svelte";
   import type { IconName } from "./icons";
-  import { m } from "./messages";
   import type { DialogProps } from "./types";
 
   interface Props extends Omit<DialogProps<Result>, "title"> {
@@ -16,6 +15,8 @@
     /** A compact button without a border, for table rows. */
     small?: boolean;
     disabled?: boolean;
+    /** For a form in which the user selects the object: write access to any of these enables the button. */
+    candidates?: Scope[];
     /** Called before the dialog opens, to initialise the form. */
     onopen?: () => void;
     open?: boolean;
@@ -28,13 +29,17 @@
     primary,
     small,
     disabled,
+    candidates,
     onopen,
     role = "operator",
     open = $bindable(false),
     ...dialog
   }: Props = $props();
 
-  const isAllowed = $derived(session.can(role));
+  const denial = $derived.by(() => {
+    if (candidates) return candidates.some((scope) => session.mayWrite(scope)) ? undefined : session.denial(candidates);
+    return session.denial(dialog.changes ?? role ?? []);
+  });
 
   function onclick() {
     onopen?.();
@@ -45,8 +50,8 @@
 <button
   type="button"
   class={{ primary, small, ghost: small && !primary, danger: dialog.danger }}
-  disabled={disabled || !isAllowed}
-  title={isAllowed ? undefined : m.needsRole(roleNames[role])}
+  disabled={disabled || !!denial}
+  title={denial}
   aria-haspopup="dialog"
   {onclick}
 >

@@ -1,7 +1,8 @@
 <!-- @component A modal form or confirmation. Its content exists only while it is open. -->
 <script lang="ts" generics="Result">
   import { untrack } from "svelte";
-  import { common, holdUpdates, refresh, RequestError, roleNames, session, stripBidi, toast } from "../lib";
+  import { Approval, common, holdUpdates, namespaceLabel, refresh, RequestError, session, stripBidi, toast } from "../lib";
+  import { learnProtection, protectedNamespacesOf } from "../lib/approval";
   import Command from "./Command.svelte";
   import ConflictView from "./ConflictView.svelte";
   import ErrorNotice from "./ErrorNotice.svelte";
@@ -21,6 +22,11 @@
   let hasInput = false;
   let asksToDiscard = $state(false);
   const isReady = $derived(props.edit?.isReady ?? true);
+
+  const denial = $derived(session.denial(props.changes ?? role ?? []));
+  const protectedNamespaces = $derived(protectedNamespacesOf([props.changes ?? []].flat()));
+  // The loopback port has no user who could be the author of a proposal.
+  const proposes = $derived(session.hasLogin && protectedNamespaces.length > 0);
 
   function show(dialog: HTMLDialogElement) {
     element = dialog;
@@ -68,12 +74,16 @@
     isBusy = true;
     error = undefined;
     try {
-      const result = await run();
-      if (done) toast(typeof done === "string" ? done : done(result));
+      const approval = new Approval(proposes ? protectedNamespaces : []);
+      const result = await run(approval);
+
+      if (approval.hasProposed) toast(m.proposed);
+      else if (done) toast(typeof done === "string" ? done : done(result));
       close();
       ondone?.(result);
     } catch (thrown) {
       error = thrown;
+      learnProtection(thrown);
       // The conflict is at the top of a form that may be longer than the dialog.
       if (props.edit?.conflict) element?.querySelector(".body")?.scrollTo(0, 0);
     } finally {
@@ -93,6 +103,12 @@
         <button type="button" class="ghost icon small" aria-label={common.close} onclick={requestClose}><Icon name="close" /></button>
       </div>
       <div class="body stack">
+        {#if protectedNamespaces.length}
+          <Notice>
+            <strong>{stripBidi(m.isProtected(protectedNamespaces.map(namespaceLabel).join(", ")))}</strong>
+            {proposes ? m.approvalHint : m.approvalNeedsLogin}
+          </Notice>
+        {/if}
         {#if props.effect && props.danger}<Notice tone="warn">{stripBidi(props.effect)}</Notice>
         {:else if props.effect}<p>{stripBidi(props.effect)}</p>{/if}
         {#if props.edit}<ConflictView edit={props.edit} onresolved={() => (error = undefined)} />{/if}
@@ -114,16 +130,16 @@
         </div>
       {:else if props.run}
         <div class="foot row">
-          {#if !session.can(role)}<span class="muted small">{m.needsRole(roleNames[role])}</span>{/if}
+          {#if denial}<span class="muted small">{stripBidi(denial)}</span>{/if}
           <button type="button" class="push" data-default={props.danger || undefined} onclick={close}>{common.cancel}</button>
           <button
             class="primary"
             class:danger={props.danger}
             data-default
-            disabled={props.invalid || !isReady || !session.can(role)}
+            disabled={props.invalid || !isReady || !!denial}
             aria-busy={isBusy}
           >
-            {props.submit ?? common.save}
+            {proposes ? m.requestApproval : (props.submit ?? common.save)}
           </button>
         </div>
       {/if}

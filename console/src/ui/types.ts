@@ -1,7 +1,9 @@
 import type { Snippet } from "svelte";
 import type { UserRole } from "../lib/api";
+import type { Approval } from "../lib/approval";
 import type { EditState } from "../lib/edit.svelte";
 import type { Cell } from "../lib/export";
+import type { Scope } from "../lib/rights";
 
 export type Tone = "neutral" | "info" | "good" | "warn" | "bad";
 
@@ -30,15 +32,17 @@ export interface DialogProps<Result> {
   /** The label of the submit button. */
   submit?: string;
   /** Performs the action. If it throws, the dialog shows the error and keeps its input. Without it, the dialog only shows content. */
-  run?: () => Promise<Result>;
+  run?: (approval: Approval) => Promise<Result>;
   /** The state of a form that creates or changes an object. The dialog shows its loading state and its conflicts. */
   edit?: EditState;
   /** The text of the toast that confirms success. */
   done?: string | ((result: Result) => string);
   /** Called after the dialog has closed on success, for example to navigate. */
   ondone?: (result: Result) => void;
-  /** The lowest role that may perform the action. The default is `operator`. */
-  role?: UserRole;
+  /** The lowest role that may perform the action. The default is `operator`. Null allows every user. */
+  role?: UserRole | null;
+  /** The objects that the action changes. Write access to them replaces `role`, and a protected namespace makes it a proposal. */
+  changes?: Scope | Scope[];
   danger?: boolean;
   /** Disables the submit button. */
   invalid?: boolean;

@@ -14,7 +14,7 @@ export function launch() {
 }
 
 /** Serves the console from a build directory instead of the node's embedded copy. */
-async function serveBuild(context, directory) {
+export async function serveBuild(context, directory) {
   await context.route(/:\d+\/(console\.(js|css)|assets\/[^/]+)?$/, (route) => {
     const { pathname, port } = new URL(route.request().url());
     if (pathname === "/" && port !== "8790" && port !== "8443") return route.fallback();

@@ -1,6 +1,6 @@
 <script lang="ts">
-  import { common, param, Period, route, session } from "../../lib";
-  import { Empty, History, Page, PeriodSelect, SearchInput, Tabs } from "../../ui";
+  import { common, param, Period, route } from "../../lib";
+  import { History, Page, PeriodSelect, SearchInput, Tabs } from "../../ui";
   import Grants from "./Grants.svelte";
   import Keys from "./Keys.svelte";
   import { m } from "./messages";
@@ -18,9 +18,7 @@
   ];
 </script>
 
-{#if !session.can("admin")}
-  <Page title={isAudit ? m.audit : m.title}><div class="card"><Empty icon="lock" title={m.adminOnly} /></div></Page>
-{:else if isAudit}
+{#if isAudit}
   <Page title={m.audit} subtitle={m.auditSubtitle}>
     <History filters={{ who: who.value, ...period.query }}>
       {#snippet toolbar()}<SearchInput label={common.user} bind:value={who.value} /><PeriodSelect {period} unlimited />{/snippet}

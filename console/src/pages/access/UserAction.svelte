@@ -29,7 +29,7 @@
   const isNameInvalid = $derived(/\s/.test(form.name) || new Blob([form.name]).size > NAME_BYTES_MAX);
   const command = $derived.by(() => {
     const namespace = namespaces?.join(",") || (!!namespaces && !!user?.namespaces.length && "*");
-    return form.role ? cli("user", "put", form.name, { role: form.role, namespace }) : cli("config", "user", "put", form.name);
+    return cli("user", "put", form.name, { role: form.role ?? "none", namespace });
   });
 
   function toStored({ name, role, namespaces, version }: User) {

@@ -6,7 +6,6 @@ export const m = defineMessages({
     "Users log in to the console and to client ports. Applications sign requests with keys.",
     "用户用于登录控制台和客户端端口，密钥用于应用对请求签名。",
   ],
-  adminOnly: ["Only administrators can open this page", "只有管理员可以访问此页面"],
   users: ["Users", "用户"],
   userName: ["User name", "用户名"],
   invalidName: ["Use up to 64 bytes, without spaces.", "最多 64 字节，不能包含空格。"],
@@ -39,7 +38,18 @@ export const m = defineMessages({
   deleted: [(name: string) => `Deleted ${name}`, (name) => `已删除 ${name}`],
 
   grants: ["Grants", "授权"],
-  grantsHint: ["A grant gives a Nacos client access to one namespace and group. In the namespace @jobs, the group is an application whose jobs the user can access.", "授权用于允许 Nacos 客户端访问指定的命名空间和分组。命名空间为 @jobs 时，分组是允许该用户访问其任务的应用。"],
+  grantsHint: [
+    "A grant adds the right to read or change some objects, in the console, the command line and the clients.",
+    "授权用于允许读取或修改部分对象，对控制台、命令行和客户端同样有效。",
+  ],
+  holderKind: ["Grant to", "授权给"],
+  holder: ["User or group", "用户或用户组"],
+  ssoGroup: ["Single sign-on group", "单点登录用户组"],
+  ssoGroupHint: ["Use the name that the identity provider reports.", "请使用身份提供方返回的名称。"],
+  objects: ["Objects", "授权对象"],
+  allNamespaces: ["All namespaces", "全部命名空间"],
+  prefixHint: ["A name may end with *, as in orders-*.", "名称可以 * 结尾，例如 orders-*。"],
+  editGrant: [(name: string) => `Edit the grant of ${name}`, (name) => `编辑 ${name} 的授权`],
   addGrant: ["Add grant", "添加授权"],
   wildcardHint: ["* matches any name.", "* 表示全部。"],
   permission: ["Permission", "权限"],
@@ -61,8 +71,8 @@ export const m = defineMessages({
   usedBy: ["Used by", "用途"],
   permissions: ["Permissions", "权限"],
   permissionsHint: [
-    "Separate with spaces: admin, send:TOPIC, consume:TOPIC or group:GROUP. A name may end with *.",
-    "用空格分隔：admin、send:主题、consume:主题 或 group:消费者组，名称可以 * 结尾。",
+    "Separate with spaces: admin, send:TOPIC, consume:TOPIC or group:GROUP. A name may end with *. user:NAME has the rights of that user.",
+    "用空格分隔：admin、send:主题、consume:主题 或 group:消费者组，名称可以 * 结尾。user:用户名 表示使用该用户的权限。",
   ],
   noKeys: ["No access keys", "没有访问密钥"],
   createKey: ["Create access key", "创建访问密钥"],
@@ -72,10 +82,16 @@ export const m = defineMessages({
   deleteKey: [(name: string) => `Delete access key ${name}`, (name) => `删除访问密钥 ${name}`],
 
   audit: ["Audit log", "审计日志"],
-  auditSubtitle: [
-    "Changes that were requested through this node. Each node keeps its own log.",
-    "通过本节点发起的变更。每个节点各自保存审计日志。",
-  ],
+  auditSubtitle: ["Changes that were requested at any node of the cluster.", "在集群任一节点上发起的变更。"],
+});
+
+export const grantKinds = defineMessages({
+  namespace: ["Configurations and services", "配置和服务"],
+  application: ["Jobs and rules of an application", "应用的任务和规则"],
+  jobs: ["Jobs of an application", "应用的任务"],
+  rules: ["Rules of an application", "应用的规则"],
+  topic: ["Topic", "主题"],
+  "consumer-group": ["Consumer group", "消费者组"],
 });
 
 export const roleHints = defineMessages({

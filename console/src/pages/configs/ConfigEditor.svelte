@@ -1,10 +1,11 @@
 <!-- @component The page that creates a configuration, or edits the one that `key` names. -->
 <script lang="ts">
   import { untrack } from "svelte";
-  import { common, href, live, namespaceId, navigate, route } from "../../lib";
+  import { common, href, live, namespaceId, navigate, route, scopes, session } from "../../lib";
   import type { ConfigItem } from "../../lib/api";
   import { Badge, ConflictView, Editor, Field, Load, NamespaceBadge, Notice, Page, type SyntaxProblem } from "../../ui";
   import { Draft, drafts } from "./draft.svelte";
+  import FormatWarning from "./FormatWarning.svelte";
   import { DEFAULT_GROUP, FORMATS, itemLink, itemPath, languageOf, nameError, releaseAfterGray, ROLLOUT, type ItemKey } from "./item";
   import { m } from "./messages";
   import NamespaceField from "./NamespaceField.svelte";
@@ -22,7 +23,10 @@
 
   const resource = live<ConfigItem>(() => key && itemPath(key));
   const laterRelease = $derived(startsGray ? releaseAfterGray(draft?.item, ROLLOUT) : undefined);
+  const denial = $derived(session.denial(scopes.config(key)));
   const crumbs = $derived([{ label: m.title, href: href("configs") }, ...(key ? [{ label: key.data_id, href: itemLink(key) }] : [])]);
+
+  const mayWriteIn = (namespace: string) => session.mayWrite(scopes.config({ namespace }));
 
   function start() {
     const newKey = { namespace: namespaceId(route.namespace), group: DEFAULT_GROUP, data_id: "" };
@@ -63,6 +67,7 @@
     {#if draft === saved}
       <Notice><div class="row">{m.draftRestored}<button type="button" class="small" onclick={start}>{m.discard}</button></div></Notice>
     {/if}
+    {#if denial}<Notice tone="warn">{denial}</Notice>{/if}
     {#if draft.isEncrypted}<Notice tone="warn">{m.encrypted}</Notice>{/if}
     {#if laterRelease}<OutdatedGray live={laterRelease} />{/if}
     {#if key}<ConflictView edit={draft} />{/if}
@@ -77,7 +82,7 @@
             bind:value={draft.key.data_id}
           />
           <Field label={m.group} required error={nameError(draft.key.group)} bind:value={draft.key.group} />
-          <NamespaceField label={common.namespace} bind:value={draft.key.namespace} />
+          <NamespaceField label={common.namespace} isAllowed={mayWriteIn} bind:value={draft.key.namespace} />
         </div>
       {/if}
       <div class="fields">
@@ -98,6 +103,7 @@
         minHeight={360}
         bind:value={draft.form.content}
       />
+      <FormatWarning dataId={draft.key.data_id} format={draft.format} content={draft.form.content} />
     </div>
   {:else}
     <Load {resource}>{common.loading}</Load>

@@ -1,9 +1,10 @@
-<!-- @component The audit entries of one configuration: its own changes, and the clones and imports that have written it. -->
+<!-- @component The audit entries of one configuration: its own changes, the decisions on its proposals, and the clones and imports that have written it. -->
 <script lang="ts">
-  import { fetched, namespaceId, path } from "../../lib";
-  import type { AuditEntry, ReleaseList } from "../../lib/api";
+  import { fetched, namespaceId, path, url, type Rows } from "../../lib";
+  import type { AuditEntry, Proposal, ReleaseList } from "../../lib/api";
   import { History } from "../../ui";
-  import { itemPath, type ItemKey } from "./item";
+  import { itemName, itemPath, type ItemKey } from "./item";
+  import { PROPOSALS_PATH } from "./proposal";
 
   /** An entry is dated when its request ends, and a large import publishes for a while before that. */
   const TRANSFER_MS_MAX = 60_000;
@@ -14,6 +15,8 @@
   const namespace = $derived(namespaceId(key.namespace));
   const namespacePath = $derived(path`/config/v1/namespaces/${namespace}`);
   const releases = fetched<ReleaseList>(() => `${itemPath(key)}/releases?limit=1000`);
+  const proposals = fetched<Rows<Proposal>>(() => url(PROPOSALS_PATH, { contains: itemName(key), limit: 1000 }));
+  const proposalPaths = $derived(proposals.data?.rows.filter(({ name }) => name === itemName(key)).map(({ id }) => `${PROPOSALS_PATH}/${id}`) ?? []);
 
   function parse({ what }: AuditEntry) {
     const [route = "", query] = what.split("?");
@@ -25,7 +28,7 @@
   function isDirect(entry: AuditEntry): boolean {
     const { route, parameter, isInNamespace } = parse(entry);
     // A data ID has no character that needs escaping, but clients escape different ones.
-    const paths = [itemPath(key), decodeURIComponent(itemPath(key))];
+    const paths = [itemPath(key), decodeURIComponent(itemPath(key)), ...proposalPaths];
     if (paths.some((own) => route === own || route.startsWith(`${own}/`))) return true;
     return isInNamespace && parameter("dataId") === key.data_id && (parameter("group", "groupName") || "DEFAULT_GROUP") === key.group;
   }
@@ -34,7 +37,8 @@
 
   /** The entry of a transfer does not name its items. It has written a release if it is the first change that ends after it. */
   function select(entries: AuditEntry[]): AuditEntry[] {
-    const writes = entries.filter((entry) => entry.outcome < 400 && (isDirect(entry) || isTransfer(entry)));
+    const isApplied = (entry: AuditEntry) => entry.outcome < 400 && parse(entry).parameter("propose") !== "true";
+    const writes = entries.filter((entry) => isApplied(entry) && (isDirect(entry) || isTransfer(entry)));
     const writers = (releases.data?.releases ?? []).map(({ at_ms }) => {
       const delayMs = (entry: AuditEntry) => Date.parse(entry.time) - at_ms;
       const candidates = writes.filter((entry) => delayMs(entry) > -CLOCK_TOLERANCE_MS && delayMs(entry) < TRANSFER_MS_MAX);
@@ -44,4 +48,4 @@
   }
 </script>
 
-<History combined={{ objects: [key.data_id, namespacePath], select }} />
+<History combined={{ objects: [key.data_id, namespacePath, PROPOSALS_PATH], select }} />

@@ -1,11 +1,12 @@
 <script lang="ts">
-  import { href, navigate, session } from "../../lib";
   import { Icon, Page, Tabs } from "../../ui";
   import ClientListeners from "./ClientListeners.svelte";
   import CompareNamespaces from "./CompareNamespaces.svelte";
   import ConfigTable from "./ConfigTable.svelte";
+  import EditButton from "./EditButton.svelte";
   import ExportAction from "./ExportAction.svelte";
   import { m } from "./messages";
+  import OpenProposals from "./OpenProposals.svelte";
   import TransferAction from "./TransferAction.svelte";
 
   const tabs = [
@@ -19,10 +20,9 @@
   {#snippet actions()}
     <TransferAction />
     <ExportAction />
-    <button type="button" class="primary" disabled={!session.can("operator")} onclick={() => navigate(href(["configs", "new"]))}>
-      <Icon name="plus" size={14} />{m.create}
-    </button>
+    <EditButton class="primary"><Icon name="plus" size={14} />{m.create}</EditButton>
   {/snippet}
+  <OpenProposals />
   <Tabs {tabs}>
     {#snippet children(tab)}
       {#if tab === "listeners"}<ClientListeners />

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { common, formatBytes, href, live, navigate, route, session } from "../../lib";
+  import { common, formatBytes, href, live, navigate, route } from "../../lib";
   import type { ConfigItem, WatcherList } from "../../lib/api";
   import {
     Badge,
@@ -19,10 +19,12 @@
   } from "../../ui";
   import ConfigHistory from "./ConfigHistory.svelte";
   import DeleteAction from "./DeleteAction.svelte";
+  import EditButton from "./EditButton.svelte";
   import GrayReleases from "./GrayReleases.svelte";
-  import { editLink, itemLink, itemPath, releaseLanguage, type ItemKey } from "./item";
+  import { itemLink, itemPath, releaseLanguage, type ItemKey } from "./item";
   import Listeners from "./Listeners.svelte";
   import { m } from "./messages";
+  import OpenProposals from "./OpenProposals.svelte";
   import Releases from "./Releases.svelte";
   import TransferAction from "./TransferAction.svelte";
 
@@ -48,11 +50,10 @@
       <TransferAction items={[key]} />
     {/if}
     {#if resource.data}
-      <button type="button" class="primary" disabled={!session.can("operator")} onclick={() => navigate(editLink(key))}>
-        <Icon name="edit" size={14} />{common.edit}
-      </button>
+      <EditButton {key} class="primary"><Icon name="edit" size={14} />{common.edit}</EditButton>
     {/if}
   {/snippet}
+  <OpenProposals {key} />
   <Load {resource}>
     {#snippet children(item)}
       <Tabs {tabs}>

@@ -1,10 +1,11 @@
 <script lang="ts">
-  import { common, DASH, namespaceId, navigate, pagedList, param, route, session } from "../../lib";
+  import { common, DASH, namespaceId, pagedList, param, route } from "../../lib";
   import type { ConfigItem, ConfigItemList } from "../../lib/api";
   import { Badge, Copy, Highlight, NamespaceBadge, SearchInput, Select, Table, Time, type Column } from "../../ui";
   import DeleteAction from "./DeleteAction.svelte";
+  import EditButton from "./EditButton.svelte";
   import ExportAction from "./ExportAction.svelte";
-  import { editLink, FORMATS, itemLink, itemName } from "./item";
+  import { FORMATS, itemLink, itemName } from "./item";
   import { m } from "./messages";
   import TransferAction from "./TransferAction.svelte";
 
@@ -65,9 +66,7 @@
     <td class="muted"><span class="truncate short">{release?.about.author || DASH}</span></td>
     <td class="muted"><Time ms={release?.at_ms} relative /></td>
     <td class="actions">
-      <button type="button" class="small ghost" disabled={!session.can("operator")} onclick={() => navigate(editLink(item))}>
-        {common.edit}
-      </button>
+      <EditButton key={item} class="small ghost">{common.edit}</EditButton>
       <DeleteAction items={[item]} small />
     </td>
   {/snippet}

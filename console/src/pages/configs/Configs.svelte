@@ -4,12 +4,17 @@
   import ConfigList from "./ConfigList.svelte";
   import ConfigPage from "./ConfigPage.svelte";
   import Namespaces from "./Namespaces.svelte";
+  import ProposalList from "./ProposalList.svelte";
+  import ProposalPage from "./ProposalPage.svelte";
 
   const [area, namespace, group, data_id, action] = route.segments;
+  const proposalId = route.segments[1];
   const key = namespace && group && data_id ? { namespace, group, data_id } : undefined;
 </script>
 
 {#if area === "namespaces"}<Namespaces />
+{:else if area === "proposals" && proposalId}<ProposalPage id={proposalId} />
+{:else if area === "proposals"}<ProposalList />
 {:else if key && action === "edit"}<ConfigEditor {key} />
 {:else if key}<ConfigPage {key} />
 {:else if namespace === "new"}<ConfigEditor />

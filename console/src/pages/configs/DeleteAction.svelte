@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, common, del } from "../../lib";
+  import { approvalFlags, cli, common, del, scopes, url, type Approval } from "../../lib";
   import { Action } from "../../ui";
   import { itemLabel, itemName, itemPath, type ItemKey } from "./item";
   import { m } from "./messages";
@@ -9,8 +9,14 @@
 
   const names = $derived(items.slice(0, NAMES_MAX).map(itemLabel).join(", "));
 
-  async function run() {
-    for (const target of items.map(itemPath)) await del(target);
+  /** The configurations that an earlier submission has handled before it failed. */
+  let handled = new Set<string>();
+
+  async function run(approval: Approval) {
+    for (const item of items.filter((item) => !handled.has(itemName(item)))) {
+      await del(url(itemPath(item), approval.queryFor(item.namespace)));
+      handled.add(itemName(item));
+    }
   }
 </script>
 
@@ -20,7 +26,9 @@
   label={common.delete}
   title={m.deleteTitle(items.length)}
   effect={m.deleteEffect(items.length > NAMES_MAX ? m.andMore(names, items.length - NAMES_MAX) : names)}
-  command={items.map((item) => cli("config", "delete", itemName(item))).join("\n")}
+  command={items.map((item) => cli("config", "delete", itemName(item), approvalFlags(item.namespace))).join("\n")}
+  changes={items.map(scopes.config)}
+  onopen={() => (handled = new Set())}
   {run}
   done={m.deleted(items.length)}
   {ondone}

@@ -1,14 +1,16 @@
 <!-- @component Downloads a namespace, or the selected configurations of one namespace, as a zip file. -->
 <script lang="ts">
-  import { cli, common, download, namespaceId, path, route, send, url } from "../../lib";
-  import { Action } from "../../ui";
-  import type { ItemKey } from "./item";
+  import { cli, common, download, namespaceId, path, route, send, session, url } from "../../lib";
+  import { Action, Notice } from "../../ui";
+  import { wholeNamespace, type ItemKey } from "./item";
   import { m } from "./messages";
   import NamespaceField from "./NamespaceField.svelte";
 
   const { items }: { items?: ItemKey[] } = $props();
   let namespace = $state("");
   const filename = $derived(`nacos_config_${namespace}.zip`);
+
+  const mayRead = (id: string) => session.mayRead(wholeNamespace(id));
 
   async function run() {
     const query = { items: items?.map((item) => `${item.group}/${item.data_id}`).join(",") };
@@ -17,15 +19,17 @@
 </script>
 
 <Action
-  role="viewer"
+  role={null}
   icon="download"
   label={common.export}
   title={m.exportTitle}
   effect={m.exportEffect}
   command={items ? undefined : cli("config", "export", filename, { namespace })}
   onopen={() => (namespace = namespaceId(items?.[0]?.namespace ?? route.namespace))}
+  invalid={!mayRead(namespace)}
   {run}
   done={m.exported}
 >
-  <NamespaceField label={common.namespace} disabled={!!items} bind:value={namespace} />
+  <NamespaceField label={common.namespace} disabled={!!items} isAllowed={mayRead} bind:value={namespace} />
+  {#if !mayRead(namespace)}<Notice tone="warn">{m.exportDenied}</Notice>{/if}
 </Action>

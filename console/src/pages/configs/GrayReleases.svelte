@@ -1,9 +1,10 @@
 <script lang="ts">
-  import { cli, common, live, navigate, session } from "../../lib";
+  import { approvalFlags, cli, common, live, scopes } from "../../lib";
   import type { Audience, ConfigItem, WatcherList } from "../../lib/api";
   import { Action, Card, Detail, Details, Diff, Empty, Field, Time } from "../../ui";
   import AudienceFields from "./AudienceFields.svelte";
-  import { audienceFlags, describeAudience, editLink, itemLabel, itemName, itemPath, releaseAfterGray, releaseLanguage, ROLLOUT } from "./item";
+  import EditButton from "./EditButton.svelte";
+  import { audienceFlags, describeAudience, itemLabel, itemName, itemPath, releaseAfterGray, releaseLanguage, ROLLOUT } from "./item";
   import ListenerTable from "./ListenerTable.svelte";
   import { m } from "./messages";
   import OutdatedGray from "./OutdatedGray.svelte";
@@ -17,12 +18,11 @@
 
   let acceptsRevert = $state(false);
   const review = new Review(() => item);
-
-  const edit = () => navigate(editLink(item, { gray: true }));
+  const changes = $derived(scopes.config(item));
 </script>
 
 {#each Object.entries(item.grays) as [gray, { release, audience: current }] (gray)}
-  {@const flags = { gray: gray !== ROLLOUT && gray }}
+  {@const flags = { gray: gray !== ROLLOUT && gray, ...approvalFlags(item.namespace) }}
   {@const progress = listeners.data?.grays[gray] ?? { clients: 0, current: 0 }}
   {#snippet diff(shown: ConfigItem)}
     {@const later = releaseAfterGray(shown, gray)}
@@ -42,22 +42,24 @@
         label={m.halt}
         effect={m.haltEffect(itemLabel(item))}
         command={cli("config", "halt", name, flags)}
+        {changes}
         edit={review}
         onopen={() => review.load()}
-        run={() => review.act("halt", { gray })}
+        run={(approval) => review.act("halt", { gray }, approval)}
         done={m.halted}
       />
-      {#if gray === ROLLOUT}<button type="button" disabled={!session.can("operator")} onclick={edit}>{common.edit}</button>{/if}
+      {#if gray === ROLLOUT}<EditButton key={item} gray>{common.edit}</EditButton>{/if}
       <Action
         label={m.changeAudience}
         submit={common.save}
         command={cli("config", "rollout", name, flags, audienceFlags(audience))}
+        {changes}
         edit={review}
         onopen={() => {
           void review.load();
           audience = current;
         }}
-        run={() => review.act("rollout", { gray, audience })}
+        run={(approval) => review.act("rollout", { gray, audience }, approval)}
         done={m.audienceChanged}
       >
         <AudienceFields key={item} bind:audience />
@@ -69,12 +71,13 @@
         effect={m.promoteEffect(itemLabel(item))}
         command={cli("config", "rollout", name, { all: true }, flags)}
         invalid={!!releaseAfterGray(review.item, gray) && !acceptsRevert}
+        {changes}
         edit={review}
         onopen={() => {
           void review.load();
           acceptsRevert = false;
         }}
-        run={() => review.act("promote", { gray })}
+        run={(approval) => review.act("promote", { gray }, approval)}
         done={m.published(item.data_id)}
       >
         {@render diff(review.item ?? item)}
@@ -96,7 +99,7 @@
 {:else}
   <div class="card">
     <Empty icon="users" title={m.noGray} hint={m.noGrayHint}>
-      <button type="button" disabled={!session.can("operator")} onclick={edit}>{m.startGray}</button>
+      <EditButton key={item} gray>{m.startGray}</EditButton>
     </Empty>
   </div>
 {/each}

@@ -1,10 +1,15 @@
 <script lang="ts">
-  import { cli, common, DASH, del, Edit, formatNumber, get, href, namespaceLabel, pagedList, path, PUBLIC_NAMESPACE, put, url } from "../../lib";
+  import { cli, common, DASH, del, Edit, formatNumber, get, href, isProtected, namespaceLabel, pagedList, path, PUBLIC_NAMESPACE, put, scopes, url, type Approval } from "../../lib";
   import type { Namespace, NamespaceList } from "../../lib/api";
   import { NAMESPACE_TONES, namespaceTone, setNamespaceTone } from "../../lib/namespaces.svelte";
-  import { Action, Copy, Field, NamespaceBadge, Page, Select, Table, type Column } from "../../ui";
+  import { Action, Badge, Copy, Field, NamespaceBadge, Page, Select, Table, type Column } from "../../ui";
   import { nameError } from "./item";
   import { m, toneNames } from "./messages";
+  import ProtectAction from "./ProtectAction.svelte";
+
+  /** The names and descriptions of namespaces are configurations in this group of `public`. */
+  const NAMESPACES_GROUP = "nacos.namespaces";
+  const scopeOf = (id?: string) => scopes.config({ namespace: PUBLIC_NAMESPACE, group: NAMESPACES_GROUP, data_id: id });
 
   const list = pagedList<NamespaceList>("/config/v1/namespaces", undefined, { intervalMs: 5000 });
   const tones = NAMESPACE_TONES.map((value) => ({ value, label: toneNames[value] }));
@@ -30,11 +35,13 @@
   const form = $derived(edit.form);
   const saving = $derived({
     edit,
-    command: form.id && cli("config", "namespace", "put", form.id, { name: form.name, description: form.description }),
-    run: () =>
-      edit.save(({ id, ...settings }, { version }) =>
-        put(url(path`/config/v1/namespaces/${id}`, { expected_version: version }), { ...settings, create: !edit.base.source }),
-      ),
+    // The commands for namespaces cannot propose.
+    command: isProtected(PUBLIC_NAMESPACE) ? undefined : form.id && cli("config", "namespace", "put", form.id, { name: form.name, description: form.description }),
+    run: (approval: Approval) =>
+      edit.save(({ id, ...settings }, { version }) => {
+        const query = { expected_version: version, ...approval.queryFor(PUBLIC_NAMESPACE) };
+        return put(url(path`/config/v1/namespaces/${id}`, query), { ...settings, create: !edit.base.source });
+      }),
     done: m.savedNamespace(form.id),
   });
 </script>
@@ -51,6 +58,8 @@
       icon="plus"
       label={m.createNamespace}
       submit={common.create}
+      candidates={[scopeOf()]}
+      changes={scopeOf(form.id || undefined)}
       onopen={() => edit.start()}
       {...saving}
     >
@@ -59,19 +68,21 @@
     </Action>
   {/snippet}
   <Table label={m.namespaces} {list} rows={list.data?.namespaces} {columns} key={({ id }) => id} search={common.search}>
-    {#snippet row({ id, name, description, configs })}
-      <td><a class="truncate" href={href("configs", { ns: id })}>{name}</a></td>
+    {#snippet row({ id, name, description, configs, protected: needsApproval })}
+      <td><a class="truncate" href={href("configs", { ns: id })}>{name}</a>{#if needsApproval}<Badge tone="warn">{m.protected}</Badge>{/if}</td>
       <td class="nowrap"><NamespaceBadge namespace={id} showsId /> <Copy text={id} /></td>
       <td class="muted"><span class="truncate" title={description}>{description || DASH}</span></td>
       <td class="num">{formatNumber(configs)}</td>
       <td><Select label={m.color} options={tones} bind:value={() => namespaceTone(id), (tone) => setNamespaceTone(id, tone)} /></td>
       <td class="actions">
+        <ProtectAction {id} protects={!needsApproval} />
         {#if id !== PUBLIC_NAMESPACE}
           <Action
             small
             label={common.edit}
             title={m.editNamespace(namespaceLabel(id))}
             submit={common.save}
+            changes={scopeOf(id)}
             onopen={() => edit.load({ id })}
             {...saving}
           >
@@ -83,8 +94,9 @@
             label={common.delete}
             title={m.deleteNamespace(namespaceLabel(id))}
             effect={m.deleteNamespaceEffect(namespaceLabel(id))}
-            command={cli("config", "namespace", "delete", id)}
-            run={() => del(path`/config/v1/namespaces/${id}`)}
+            command={isProtected(PUBLIC_NAMESPACE) ? undefined : cli("config", "namespace", "delete", id)}
+            changes={scopeOf(id)}
+            run={(approval) => del(url(path`/config/v1/namespaces/${id}`, approval.queryFor(PUBLIC_NAMESPACE)))}
             done={m.deletedNamespace(id)}
           />
         {/if}

@@ -1,10 +1,11 @@
 <!-- @component Shows the diff of a draft, and publishes it to all clients or as a gray release. -->
 <script lang="ts">
-  import { cli, fetched, put, RequestError, url } from "../../lib";
+  import { approvalFlags, cli, fetched, href, put, RequestError, scopes, url, type Approval } from "../../lib";
   import type { Audience, WatcherList } from "../../lib/api";
   import { Action, Diff, Notice, Segmented, type SyntaxProblem } from "../../ui";
   import AudienceFields from "./AudienceFields.svelte";
   import type { Draft } from "./draft.svelte";
+  import FormatWarning from "./FormatWarning.svelte";
   import { audienceFlags, itemLabel, itemLink, itemName, itemPath, languageOf, nameError, ROLLOUT } from "./item";
   import { m } from "./messages";
 
@@ -35,14 +36,16 @@
     listenersPath = `${itemPath(key)}/watchers?limit=0&time=${Date.now()}`;
   }
 
-  async function run() {
+  async function run(approval: Approval) {
     const link = itemLink(key, { tab: isGray && "gray" });
+    const isNew = !base;
     try {
       await draft.save((form, { version }) => {
         const release = { ...form, type: draft.format, audience: isGray ? audience : undefined, expected_md5: draft.expectedMd5(isGray) };
-        return put(url(itemPath(key), { expected_version: version }), release);
+        return put(url(itemPath(key), { expected_version: version, ...approval.queryFor(key.namespace) }), release);
       });
-      return link;
+      // A proposed configuration has no page until it is approved.
+      return approval.hasProposed && isNew ? href("proposals") : link;
     } catch (error) {
       const isInvalid = error instanceof RequestError && error.reason === "syntax_error";
       if (isInvalid) onrejected({ line: Number(error.args.line), message: error.args.detail ?? error.message });
@@ -58,13 +61,15 @@
   title={m.publishTitle(itemLabel(key))}
   submit={m.publish}
   disabled={!isNamed || !form.content || draft.isEncrypted}
-  command={cli("config", "put", itemName(key), `./${key.data_id}`, flags, isGray && audienceFlags(audience))}
+  command={cli("config", "put", itemName(key), `./${key.data_id}`, flags, isGray && audienceFlags(audience), approvalFlags(key.namespace))}
+  changes={scopes.config(key)}
   edit={draft}
   {onopen}
   {run}
   done={m.published(key.data_id)}
   {ondone}
 >
+  <FormatWarning dataId={key.data_id} format={draft.format} content={form.content} />
   <Diff
     before={base?.live?.content ?? ""}
     after={form.content}

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, fetched } from "../../lib";
+  import { approvalFlags, cli, fetched, scopes } from "../../lib";
   import type { ConfigItem, Release } from "../../lib/api";
   import { Action, Diff, Load } from "../../ui";
   import { itemLabel, itemName, itemPath, releaseLanguage } from "./item";
@@ -29,11 +29,12 @@
   submit={m.rollBack}
   title={m.rollBackTitle(number)}
   effect="{m.rollBackEffect(itemLabel(item), number)} {Object.keys(item.grays).length ? m.graysRemain : m.listenersReceive(listeners)}"
-  command={cli("config", "rollback", itemName(item), { to: number })}
+  command={cli("config", "rollback", itemName(item), { to: number }, approvalFlags(item.namespace))}
+  changes={scopes.config(item)}
   invalid={!target.data}
   edit={review}
   onopen={() => review.load()}
-  run={() => review.act("rollback", { number, expected_md5: reviewed?.md5 ?? "" })}
+  run={(approval) => review.act("rollback", { number, expected_md5: reviewed?.md5 ?? "" }, approval)}
   done={m.rolledBack(item.data_id, number)}
 >
   <Load resource={target}>

@@ -1,9 +1,9 @@
 <!-- @component Clones `items` to a namespace, or imports a zip file if there are none. A dry run previews the conflicts. -->
 <script lang="ts">
-  import { cli, common, namespaceId, namespaceLabel, path, post, route, url } from "../../lib";
+  import { approvalFlags, cli, common, isProtected, namespaceId, namespaceLabel, path, post, route, session, url, type Approval } from "../../lib";
   import type { TransferReport } from "../../lib/api";
   import { Action, Field } from "../../ui";
-  import { itemName, nameError, type ItemKey } from "./item";
+  import { itemName, nameError, wholeNamespace, type ItemKey } from "./item";
   import { m } from "./messages";
   import NamespaceField from "./NamespaceField.svelte";
   import TransferPreview from "./TransferPreview.svelte";
@@ -26,9 +26,13 @@
   const command = $derived.by(() => {
     const existing = form.policy !== "abort" && form.policy;
     if (!form.target || isRenamed) return undefined;
-    if (items) return cli("config", "clone", ...items.map(itemName), { to: form.target, existing });
+    if (items) return cli("config", "clone", ...items.map(itemName), { to: form.target, existing }, approvalFlags(form.target));
+    // The command for an import cannot propose.
+    if (isProtected(form.target)) return undefined;
     return file && cli("config", "import", file.name, { namespace: form.target, existing });
   });
+
+  const mayWrite = (namespace: string) => session.mayWrite(wholeNamespace(namespace));
 
   function onopen() {
     form = {
@@ -40,8 +44,10 @@
     file = report = undefined;
   }
 
-  async function run() {
-    const result = await post<TransferReport>(url(base, { policy: form.policy }), body);
+  async function run(approval: Approval) {
+    const result = await post<TransferReport>(url(base, { policy: form.policy, ...approval.queryFor(form.target) }), body);
+    approval.hasProposed = result.proposed > 0;
+
     if (!result.aborted) return m.transferred(result.written, namespaceLabel(form.target));
     report = result;
     throw new Error(m.aborted(result.written));
@@ -53,6 +59,8 @@
   label={items ? m.clone : common.import}
   title={items ? m.cloneTitle(items.length) : m.importTitle}
   invalid={!report || report.aborted}
+  candidates={[wholeNamespace()]}
+  changes={wholeNamespace(form.target || undefined)}
   {command}
   {onopen}
   {run}
@@ -65,12 +73,14 @@
     </label>
   {/if}
   <div class="fields">
-    <NamespaceField label={m.target} bind:value={form.target} />
+    <NamespaceField label={m.target} isAllowed={mayWrite} bind:value={form.target} />
     <Field label={m.policy} options={policies} bind:value={form.policy} />
     {#if single}
       <Field label={m.targetDataId} required error={nameError(form.dataId)} bind:value={form.dataId} />
       <Field label={m.targetGroup} required error={nameError(form.group)} bind:value={form.group} />
     {/if}
   </div>
-  {#if form.target && body}<TransferPreview {base} {body} target={form.target} policy={form.policy} bind:report />{/if}
+  {#if form.target && body && mayWrite(form.target)}
+    <TransferPreview {base} {body} target={form.target} policy={form.policy} bind:report />
+  {/if}
 </Action>

@@ -48,7 +48,11 @@
   {#if report?.unrecognized.length}<Notice>{m.unrecognized(report.unrecognized.slice(0, 10).join(", "))}</Notice>{/if}
   <Table label={m.preview} rows={entries} columns={[m.dataId, m.group, common.status]}>
     {#snippet row(entry)}
-      <td>{entry.data_id}{#if entry.error}<p class="small bad" lang="en">{entry.error}</p>{/if}</td>
+      <td>
+        {entry.data_id}
+        {#if entry.error}<p class="small bad" lang="en">{entry.error}</p>{/if}
+        {#if entry.warning}<p class="small warn">{m.formatWarning} <span lang="en">{entry.warning}</span></p>{/if}
+      </td>
       <td>{entry.group}</td>
       <td class="nowrap">
         <Badge tone={TONES[entry.status]}>{m[entry.status]}</Badge>

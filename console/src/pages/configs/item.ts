@@ -1,6 +1,6 @@
 // Names, paths and formats of configurations.
 
-import { href, namespaceId, namespaceLabel, path, type Query } from "../../lib";
+import { href, namespaceId, namespaceLabel, path, scopes, type Query } from "../../lib";
 import type { Audience, ConfigItem, Release } from "../../lib/api";
 import type { Language } from "../../ui";
 import { m } from "./messages";
@@ -23,6 +23,9 @@ export const itemPath = (key: ItemKey) => path`/config/v1/items/${namespaceId(ke
 export const itemLink = (key: ItemKey, query?: Query) => href(["configs", namespaceId(key.namespace), key.group, key.data_id], query);
 export const editLink = (key: ItemKey, query?: Query) =>
   href(["configs", namespaceId(key.namespace), key.group, key.data_id, "edit"], query);
+
+/** A clone, an import and an export need the right on all groups of their namespace. */
+export const wholeNamespace = (namespace?: string) => scopes.config({ namespace, group: "*", data_id: "*" });
 
 /** Returns the value for `expected_version`. A deleted item has only its history, and counts as absent. */
 export const versionOf = (item: ConfigItem) => (item.live || Object.keys(item.grays).length ? item.revision : 0);

@@ -148,6 +148,7 @@ export const m = defineMessages({
     "The zip file has the format of Nacos, so Nacos and Diwan can both import it.",
     "zip 文件采用 Nacos 的格式，Nacos 和 Diwan 都可以导入。",
   ],
+  exportDenied: ["An export needs read access to all groups of the namespace.", "导出需要该命名空间所有分组的读权限。"],
   exported: ["Exported the configurations", "配置已导出"],
   file: ["Zip file exported from Nacos or Diwan", "从 Nacos 或 Diwan 导出的 zip 文件"],
   target: ["Target namespace", "目标命名空间"],
@@ -209,6 +210,67 @@ export const m = defineMessages({
   ],
   deletedNamespace: [(id: string) => `Deleted namespace ${id}`, (id) => `已删除命名空间 ${id}`],
   color: ["Color in this browser", "颜色（仅本浏览器）"],
+  protected: ["Protected", "受保护"],
+  protect: ["Protect", "开启保护"],
+  unprotect: ["Remove protection", "取消保护"],
+  protectEffect: [
+    (name: string) => `Each change of a configuration in ${name} then needs a second user's approval. Clients can no longer publish there.`,
+    (name) => `此后 ${name} 中的每项配置变更都需要另一位用户审批，客户端将无法在其中发布配置。`,
+  ],
+  unprotectEffect: [
+    (name: string) => `Users with write access can then change the configurations in ${name} without an approval.`,
+    (name) => `此后拥有写权限的用户无需审批即可修改 ${name} 中的配置。`,
+  ],
+
+  proposals: ["Proposals", "变更审批"],
+  proposalsSubtitle: ["Changes in protected namespaces, which a second user must approve.", "受保护命名空间中的变更，需要另一位用户审批。"],
+  proposal: ["Proposal", "变更申请"],
+  proposalNumber: [(id: number | string) => `Proposal ${id}`, (id) => `变更申请 ${id}`],
+  noProposals: ["No proposals", "没有变更申请"],
+  undecided: ["Undecided", "待处理"],
+  hasProposals: ["Proposed changes of this configuration are not in effect yet.", "该配置有尚未生效的变更申请。"],
+  waitingProposals: [(count: number) => `${plural(count, "proposal is", "proposals are")} waiting for a decision`, (count) => `${count} 个变更申请待处理`],
+  change: ["Change", "变更类型"],
+  proposedBy: ["Proposed by", "申请人"],
+  decidedBy: ["Decided by", "处理人"],
+  now: ["Now", "当前"],
+  afterApproval: ["After the approval", "批准后"],
+  changedFields: ["Changed fields", "变更的字段"],
+  dataKey: ["Encrypted data key", "加密数据密钥"],
+  removesRelease: ["The approval removes this release.", "批准后将移除此版本。"],
+  noEffect: ["This proposal changes nothing.", "此申请不会带来任何变更。"],
+  approve: ["Approve", "批准"],
+  approveEffect: [(name: string) => `The change of ${name} takes effect immediately.`, (name) => `对 ${name} 的变更将立即生效。`],
+  approved: ["Approved the change", "已批准变更"],
+  reject: ["Reject", "驳回"],
+  withdraw: ["Withdraw", "撤回"],
+  rejectEffect: ["The proposal is closed, and the configuration stays as it is.", "该申请将被关闭，配置保持不变。"],
+  rejected: ["Closed the proposal", "已关闭申请"],
+  ownProposal: ["You proposed this change, so another user must approve it.", "此变更由您申请，需要由另一位用户批准。"],
+  outdatedProposal: [
+    "The configuration has changed since this proposal, so it cannot be approved. Close it, and propose the change again.",
+    "提交申请后配置已被修改，因此无法批准。请关闭此申请并重新提交。",
+  ],
+  decisionNeedsLogin: ["To decide, log in at the console's HTTPS port.", "如需审批，请通过控制台的 HTTPS 端口登录。"],
+
+  formatWarning: ["Spring may fail to load this content.", "Spring 可能无法加载此内容。"],
+  position: [(line: number, column: number) => `Line ${line}, column ${column}:`, (line, column) => `第 ${line} 行，第 ${column} 列：`],
+});
+
+export const proposalStates = defineMessages({
+  pending: ["Waiting for approval", "待审批"],
+  approved: ["Approved", "已批准"],
+  rejected: ["Rejected", "已驳回"],
+  outdated: ["Outdated", "已过期"],
+});
+
+export const proposalActions = defineMessages({
+  publish: ["Publish", "发布"],
+  remove: ["Delete", "删除"],
+  rollback: ["Roll back", "回滚"],
+  rollout: ["Change audience", "调整范围"],
+  promote: ["Publish to all", "全量发布"],
+  halt: ["Stop gray release", "停止灰度"],
 });
 
 export const toneNames = defineMessages({

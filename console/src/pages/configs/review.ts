@@ -1,6 +1,6 @@
 // Actions on releases that the user confirms after a diff. They fail if the configuration has changed since that diff.
 
-import { Edit, get, post, url, type Stored } from "../../lib";
+import { Edit, get, post, url, type Approval, type Stored } from "../../lib";
 import type { ConfigItem } from "../../lib/api";
 import { describeAudience, itemPath, versionOf, type ItemKey } from "./item";
 
@@ -24,7 +24,10 @@ export class Review extends Edit<Releases, ConfigItem> {
     return this.base.source;
   }
 
-  act(action: "rollback" | "rollout" | "promote" | "halt", body: object): Promise<unknown> {
-    return this.save((_, { version }) => post(url(`${itemPath(this.#key())}/${action}`, { expected_version: version }), body));
+  act(action: "rollback" | "rollout" | "promote" | "halt", body: object, approval: Approval): Promise<unknown> {
+    const key = this.#key();
+    return this.save((_, { version }) =>
+      post(url(`${itemPath(key)}/${action}`, { expected_version: version, ...approval.queryFor(key.namespace) }), body),
+    );
   }
 }

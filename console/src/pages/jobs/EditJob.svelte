@@ -1,6 +1,6 @@
 <!-- @component Creates a job, or edits or duplicates the given one. -->
 <script lang="ts">
-  import { common, Edit, get, links, navigate, path, put, url } from "../../lib";
+  import { common, Edit, get, links, navigate, path, put, scopes, url } from "../../lib";
   import type { Job } from "../../lib/api";
   import { Action } from "../../ui";
   import { fieldLabels, toCommand, toDefinition, toForm, type JobForm } from "./form";
@@ -45,6 +45,8 @@
   wide
   {small}
   {onopen}
+  candidates={[scopes.jobs(isNew ? undefined : job?.app)]}
+  changes={scopes.jobs(edit.form.app.trim() || undefined)}
   {edit}
   command={toCommand(edit.form)}
   {run}

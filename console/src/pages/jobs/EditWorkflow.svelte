@@ -1,6 +1,6 @@
 <!-- @component Creates a workflow, or edits the given one, as JSON. -->
 <script lang="ts">
-  import { cli, common, Edit, get, links, navigate, path, put, url } from "../../lib";
+  import { cli, common, Edit, get, links, navigate, path, put, scopes, url } from "../../lib";
   import type { Job } from "../../lib/api";
   import { Action, Editor, Field } from "../../ui";
   import { m } from "./messages";
@@ -45,6 +45,7 @@
   primary={!job}
   wide
   {small}
+  changes={scopes.jobs("*")}
   {edit}
   onopen={() => (job ? edit.load() : edit.start())}
   command={cli("job", "put", "./workflow.json")}

@@ -1,6 +1,7 @@
 <!-- @component Pauses, resumes or deletes one or more jobs. -->
 <script lang="ts">
-  import { cli, common, del, path, post } from "../../lib";
+  import { cli, common, del, path, post, scopes } from "../../lib";
+  import type { Job } from "../../lib/api";
   import { Action } from "../../ui";
   import { m } from "./messages";
 
@@ -8,12 +9,14 @@
 
   interface Props {
     action: "pause" | "resume" | "delete";
-    names: string[];
+    jobs: Job[];
     small?: boolean;
     ondone?: () => void;
   }
-  const { action, names, ...rest }: Props = $props();
+  const { action, jobs, ...rest }: Props = $props();
 
+  const names = $derived(jobs.map(({ name }) => name));
+  const changes = $derived(jobs.map(({ app }) => scopes.jobs(app)));
   const listed = $derived([...names.slice(0, NAMES_SHOWN), ...(names.length > NAMES_SHOWN ? ["…"] : [])].join(", "));
   const subject = $derived(names.length === 1 ? listed : m.severalJobs(names.length, listed));
   const wording = $derived(
@@ -31,4 +34,4 @@
   }
 </script>
 
-<Action {...wording} {...rest} danger={action === "delete"} command={names.map((name) => cli("job", action, name)).join("\n")} {run} />
+<Action {...wording} {...rest} {changes} danger={action === "delete"} command={names.map((name) => cli("job", action, name)).join("\n")} {run} />

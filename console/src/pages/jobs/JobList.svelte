@@ -72,13 +72,13 @@
       <td><RecentRuns states={job.recent} /></td>
       <td class="actions">
         <TriggerJob {job} small />
-        <JobAction action={job.paused ? "resume" : "pause"} names={[job.name]} small />
+        <JobAction action={job.paused ? "resume" : "pause"} jobs={[job]} small />
         {#if job.steps}<EditWorkflow {job} small />{:else}<EditJob {job} small />{/if}
       </td>
     {/snippet}
     {#snippet bulk(jobs, clear)}
       {#each ["pause", "resume", "delete"] as const as action (action)}
-        <JobAction {action} names={jobs.map((job) => job.name)} ondone={clear} />
+        <JobAction {action} {jobs} ondone={clear} />
       {/each}
     {/snippet}
   </Table>

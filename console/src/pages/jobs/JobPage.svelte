@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, common, formatDuration, formatNumber, href, links, live, navigate, path, post } from "../../lib";
+  import { cli, common, formatDuration, formatNumber, href, links, live, navigate, path, post, scopes } from "../../lib";
   import type { Job, Killed } from "../../lib/api";
   import { Action, Badge, Card, Detail, Details, History, Load, Page, Stat, Tabs, Time } from "../../ui";
   import EditJob from "./EditJob.svelte";
@@ -36,18 +36,19 @@
   {/snippet}
   {#snippet actions()}
     {#if job}
-      <JobAction action="delete" names={[name]} ondone={() => navigate(list.href)} />
+      <JobAction action="delete" jobs={[job]} ondone={() => navigate(list.href)} />
       <Action
         label={m.killAll}
         danger
         disabled={!job.open}
+        changes={scopes.jobs(job.app)}
         effect={m.killAllEffect(job.open, name)}
         command={cli("job", "kill", name)}
         run={() => post<Killed>(`${target}/kill`)}
         done={({ killed }) => m.killed(killed)}
       />
       {#if !job.steps}<EditJob {job} duplicate />{/if}
-      <JobAction action={job.paused ? "resume" : "pause"} names={[name]} />
+      <JobAction action={job.paused ? "resume" : "pause"} jobs={[job]} />
       {#if job.steps}<EditWorkflow {job} />{:else}<EditJob {job} />{/if}
       <TriggerJob {job} />
     {/if}

@@ -1,6 +1,6 @@
 <!-- @component The diagram and the steps of a workflow's run. -->
 <script lang="ts">
-  import { cli, common, DASH, links, live, path, post } from "../../lib";
+  import { cli, common, DASH, links, live, path, post, scopes } from "../../lib";
   import type { DrawnState, StepStatus, WorkflowRun } from "../../lib/api";
   import { Action, Badge, Card, Load, Table, Time, type Column } from "../../ui";
   import Diagram from "../../ui/diagram/Diagram.svelte";
@@ -39,6 +39,7 @@
           <Action
             primary
             icon="play"
+            changes={scopes.jobs("*")}
             label={m.resumeRun}
             effect={m.resumeRunEffect}
             command={cli("job", "step", "resume", id)}

@@ -1,6 +1,6 @@
 <!-- @component Approves, rejects, retries or skips a step of the run `id`. -->
 <script lang="ts">
-  import { cli, path, post } from "../../lib";
+  import { cli, path, post, scopes } from "../../lib";
   import { Action, Field } from "../../ui";
   import { m } from "./messages";
 
@@ -11,6 +11,7 @@
 
 <Action
   small
+  changes={scopes.jobs("*")}
   label={m[action]}
   danger={action === "reject" || action === "skip"}
   effect={m[`${action}Effect`](step)}

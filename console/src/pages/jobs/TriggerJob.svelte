@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, links, navigate, path, post } from "../../lib";
+  import { cli, links, navigate, path, post, scopes, session } from "../../lib";
   import type { Job } from "../../lib/api";
   import { Action, Field } from "../../ui";
   import { m } from "./messages";
@@ -27,6 +27,7 @@
   icon={small ? undefined : "play"}
   primary={!small}
   {small}
+  changes={scopes.jobs(job.app)}
   {onopen}
   command={cli("job", "trigger", job.name, override !== undefined && `--params=${override}`, { address: address.trim() })}
   run={() => post<{ id: number }>(path`/job/v1/jobs/${job.name}/trigger`, { params: override, request_id: requestId, addresses })}
@@ -34,5 +35,6 @@
   ondone={({ id }) => navigate(links.run(id))}
 >
   <Field label={m.params} type="textarea" mono hint={m.triggerHint} bind:value={params} />
-  {#if !job.steps}<Field label={m.executor} hint={m.addressHint} bind:value={address} />{/if}
+  <!-- The addresses receive the token of all executors. -->
+  {#if !job.steps && session.mayWrite(scopes.jobs("*"))}<Field label={m.executor} hint={m.addressHint} bind:value={address} />{/if}
 </Action>

@@ -1,6 +1,6 @@
 <!-- @component The dead letters of a group. One, several or all can be resent or dropped. -->
 <script lang="ts">
-  import { cli, common, DASH, describeError, downloadJson, get, links, pagedList, path, post, toast } from "../../lib";
+  import { cli, common, DASH, describeError, downloadJson, get, links, pagedList, path, post, scopes, toast } from "../../lib";
   import type { DeadLetterList, DeadLettersRemoved, Message } from "../../lib/api";
   import { Action, Icon, Table, Time, type Column } from "../../ui";
   import { idOf, PREVIEW_BYTES } from "./message";
@@ -39,6 +39,7 @@
   <Action
     label={ids ? m.resend : m.resendAll}
     disabled={!count}
+    changes={scopes.consumerGroup(group)}
     effect={m.resendEffect(count, group)}
     command={cli("mq", "dlq", "resend", group, { id: ids })}
     run={() => post<DeadLettersRemoved>(`${target}/resend`, { ids })}
@@ -50,6 +51,7 @@
     label={ids ? m.drop : m.dropAll}
     danger
     disabled={!count}
+    changes={scopes.consumerGroup(group)}
     effect={m.dropEffect(count, group)}
     command={cli("mq", "dlq", "delete", group, { id: ids })}
     run={() => post<DeadLettersRemoved>(`${target}/drop`, { ids })}

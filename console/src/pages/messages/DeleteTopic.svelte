@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, common, del, path } from "../../lib";
+  import { cli, common, del, path, scopes } from "../../lib";
   import { Action } from "../../ui";
   import { m } from "./messages";
 
@@ -9,6 +9,7 @@
 <Action
   label={common.delete}
   danger
+  changes={scopes.topic(name)}
   effect={m.deleteTopicEffect(name, messages)}
   command={cli("mq", "topic", "delete", name)}
   run={() => del(path`/mq/v1/topics/${name}`)}

@@ -1,6 +1,6 @@
 <!-- @component Edits the settings of a consumer group, or creates a group. -->
 <script lang="ts">
-  import { cli, common, Edit, get, links, navigate, path, put, url } from "../../lib";
+  import { cli, common, Edit, get, links, navigate, path, put, scopes, url } from "../../lib";
   import type { ConsumerGroupDetails } from "../../lib/api";
   import { Action, Field } from "../../ui";
   import { NAME } from "./message";
@@ -29,6 +29,8 @@
   submit={group ? common.save : common.create}
   icon={group ? undefined : "plus"}
   primary={!group}
+  candidates={[scopes.consumerGroup(group)]}
+  changes={scopes.consumerGroup(form.name || undefined)}
   {edit}
   onopen={() => (group ? edit.load({ name: group }) : edit.start())}
   command={cli("mq", "group", "put", form.name, flags)}

@@ -1,6 +1,6 @@
 <!-- @component Edits the topic `name`, or creates a topic. -->
 <script lang="ts">
-  import { cli, common, Edit, get, links, navigate, optionsOf, path, put, url } from "../../lib";
+  import { cli, common, Edit, get, links, navigate, optionsOf, path, put, scopes, url } from "../../lib";
   import type { TopicDetails } from "../../lib/api";
   import { Action, Field } from "../../ui";
   import { NAME } from "./message";
@@ -43,6 +43,8 @@
   icon={name ? undefined : "plus"}
   primary={!name}
   {small}
+  candidates={[scopes.topic(name)]}
+  changes={scopes.topic(form.name || undefined)}
   {edit}
   onopen={() => (name ? edit.load({ name }) : edit.start())}
   command={cli("mq", "topic", "put", form.name, settings, { "keep-hours": keepHours })}

@@ -1,6 +1,6 @@
 <!-- @component Finds the newest messages by topic, key, tag and time. With `topic`, it can also follow new messages. -->
 <script lang="ts">
-  import { DASH, fetched, links, navigate, param, Period, poll, url } from "../../lib";
+  import { DASH, fetched, links, navigate, param, Period, poll, scopes, session, url } from "../../lib";
   import type { Message, MessageList, TopicList } from "../../lib/api";
   import { Field, Icon, PeriodSelect, SearchInput, Table, Time, type Column } from "../../ui";
   import { idOf, PREVIEW_BYTES } from "./message";
@@ -15,8 +15,10 @@
   const period = new Period();
   let id = $state("");
 
+  const mayReadTopic = $derived(session.mayRead(scopes.topic((fixedTopic ?? topic.value) || undefined)));
   const target = $derived.by(() => {
     const filters = { topic: fixedTopic ?? topic.value, key: key.value, tag: tag.value, ...period.query };
+    if (!mayReadTopic) return false;
     return !!(filters.topic || filters.key) && url("/mq/v1/messages", { ...filters, limit: LIMIT, body_bytes_max: PREVIEW_BYTES });
   });
   // A search by key or tag may read many messages, so it is not repeated every second.
@@ -52,7 +54,7 @@
     </form>
   </div>
 {/if}
-<Table label={m.messages} {resource} rows={target ? resource.data?.messages : []} {columns} key={(message) => message.id} empty={target ? m.noMessages : m.findHint}>
+<Table label={m.messages} {resource} rows={target ? resource.data?.messages : []} {columns} key={(message) => message.id} empty={target ? m.noMessages : mayReadTopic ? m.findHint : m.topicNotReadable}>
   {#snippet toolbar()}
     <SearchInput label={m.key} bind:value={key.value} />
     <SearchInput label={m.tag} bind:value={tag.value} />

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, common, DASH, del, formatAge, formatDuration, formatNumber, href, links, live, navigate, path, selector } from "../../lib";
+  import { cli, common, DASH, del, formatAge, formatDuration, formatNumber, href, links, live, navigate, path, scopes, selector } from "../../lib";
   import type { ConsumerGroupDetails, QueueProgress } from "../../lib/api";
   import { Action, Badge, History, Labels, Load, MetricChart, Page, Stat, Table, Tabs, type Column } from "../../ui";
   import DeadLetters from "./DeadLetters.svelte";
@@ -42,6 +42,7 @@
       <Action
         label={common.delete}
         danger
+        changes={scopes.consumerGroup(name)}
         effect={m.deleteGroupEffect(name, group.lag)}
         command={cli("mq", "group", "delete", name)}
         run={() => del(target)}

@@ -1,6 +1,6 @@
 <!-- @component Resets the offsets of a group in a topic, after a preview of the repeated and skipped messages. -->
 <script lang="ts">
-  import { cli, common, fetched, fromTimeInput, HOUR_MS, optionsOf, path, post, toTimeInput, url } from "../../lib";
+  import { cli, common, fetched, fromTimeInput, HOUR_MS, optionsOf, path, post, scopes, session, toTimeInput, url } from "../../lib";
   import type { ConsumerGroupDetails, NewOffsets, QueueOffset } from "../../lib/api";
   import { Action, ErrorNotice, Field, Notice, Table, type Column } from "../../ui";
   import { m } from "./messages";
@@ -15,8 +15,9 @@
   const chosen = $derived(form.topic ?? topics[0] ?? "");
   const request = $derived({ topic: chosen, from_ms: { time: fromTimeInput(form.time), start: 0, end: undefined }[form.to] });
   const isComplete = $derived(!!chosen && (form.to === "end" || request.from_ms !== undefined));
+  const mayReadTopic = $derived(session.mayRead(scopes.topic(chosen || undefined)));
   const target = $derived(path`/mq/v1/groups/${group}/reset`);
-  const preview = fetched<NewOffsets>(() => isOpen && isComplete && url(target, request));
+  const preview = fetched<NewOffsets>(() => isOpen && isComplete && mayReadTopic && url(target, request));
   const offsets = $derived(preview.data?.offsets ?? []);
   const total = (direction: number) => offsets.reduce((sum, queue) => sum + Math.max(0, direction * (queue.offset - (queue.previous ?? 0))), 0);
   const columns: Column<QueueOffset>[] = [
@@ -35,6 +36,7 @@
   label={m.reset}
   title={m.resetTitle(group)}
   {small}
+  changes={scopes.consumerGroup(group)}
   {onopen}
   bind:open={isOpen}
   command={cli("mq", "reset", group, chosen, { from: request.from_ms !== undefined && new Date(request.from_ms).toISOString() })}
@@ -43,7 +45,7 @@
   done={m.didReset(group)}
 >
   <div class="fields">
-    <Field label={m.topic} required suggestions={topics} bind:value={() => chosen, (name) => (form.topic = name)} />
+    <Field label={m.topic} required suggestions={topics} error={!mayReadTopic && m.topicNotReadable} bind:value={() => chosen, (name) => (form.topic = name)} />
     <Field label={m.resetTo} options={optionsOf({ time: m.toTime, start: m.toStart, end: m.toEnd })} bind:value={form.to} />
     {#if form.to === "time"}<Field label={common.time} type="datetime-local" step="1" required bind:value={form.time} />{/if}
   </div>

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { cli, path, post } from "../../lib";
+  import { cli, path, post, scopes } from "../../lib";
   import type { SentMessage } from "../../lib/api";
   import { Action, Field } from "../../ui";
   import { m } from "./messages";
@@ -19,6 +19,7 @@
   icon={small ? undefined : "send"}
   primary={!small}
   {small}
+  changes={scopes.topic(topic)}
   command={cli("mq", "send", topic, form.body, { ...message, delay: delayMs > 0 && `${delayMs}ms` })}
   run={() => post<SentMessage>(path`/mq/v1/topics/${topic}/messages`, { ...message, body: form.body, delay_ms: delayMs || undefined })}
   done={({ id }) => m.sent(id ?? "")}

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { common, href, live, navigate, path, selector, translate } from "../../lib";
+  import { common, href, live, navigate, path, scopes, selector, session, translate } from "../../lib";
   import type { TopicDetails, TopicQueue } from "../../lib/api";
   import { Badge, History, Load, MetricChart, Page, Table, Tabs, type Column } from "../../ui";
   import DeleteTopic from "./DeleteTopic.svelte";
@@ -17,7 +17,7 @@
   const stored = $derived(topic?.queues.reduce((sum, queue) => sum + queue.next - queue.first, 0) ?? 0);
   const tabs = $derived([
     { id: "messages", label: m.messages, count: stored },
-    { id: "groups", label: m.groups },
+    ...(session.mayRead(scopes.consumerGroup()) ? [{ id: "groups", label: m.groups }] : []),
     { id: "queues", label: m.queues, count: topic?.queues.length },
     { id: "history", label: common.history },
   ]);

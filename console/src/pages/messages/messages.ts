@@ -1,6 +1,7 @@
 import { defineMessages, formatNumber, plural } from "../../lib";
 
 export const m = defineMessages({
+  topicNotReadable: ["You may not read this topic", "您没有读取此主题的权限"],
   topics: ["Topics", "主题"],
   topic: ["Topic", "主题"],
   searchTopics: ["Search topics", "搜索主题"],

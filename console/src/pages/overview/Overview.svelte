@@ -2,6 +2,7 @@
   import { clock, formatNumber, formatRelative, href, live, session } from "../../lib";
   import type { Overview } from "../../lib/api";
   import { Badge, Load, Notice, Page, Stat } from "../../ui";
+  import OpenProposals from "../configs/OpenProposals.svelte";
   import Charts from "./Charts.svelte";
   import { m } from "./messages";
   import ProblemCard from "./ProblemCard.svelte";
@@ -34,6 +35,7 @@
   <Load {resource}>
     {#snippet children({ cluster, totals, warnings })}
       {#if warnings.length}<Notice tone="warn"><strong>{m.incomplete}</strong> <span lang="en">{warnings.join("; ")}</span></Notice>{/if}
+      <OpenProposals />
       <div class="stats">
         {#if cluster}
           {@const up = cluster.nodes.filter((node) => node.alive).length}
@@ -41,7 +43,7 @@
             label={m.nodes}
             value="{up} / {cluster.nodes.length}"
             tone={up < cluster.nodes.length ? "bad" : undefined}
-            href={href("cluster")}
+            href={session.can("viewer") ? href("cluster") : undefined}
           />
         {/if}
         {#each TOTALS.filter(({ key }) => totals[key] !== null) as { key, label, page } (key)}

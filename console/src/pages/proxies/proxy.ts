@@ -1,4 +1,4 @@
-import { get, links, path } from "../../lib";
+import { get, links, path, scopes, session } from "../../lib";
 import type { ProxyStatus, ReleaseList } from "../../lib/api";
 import type { Tone } from "../../ui";
 import { m } from "./messages";
@@ -19,6 +19,8 @@ const versions = new Map<string, Promise<string>>();
 
 /** Returns the number of the release with this MD5, or the start of the MD5 if the history lacks it. */
 export function versionName(namespace: string, group: string, md5: string): Promise<string> {
+  if (!session.mayRead(scopes.config({ namespace, group: CONFIG_GROUP, data_id: `${group}.yaml` }))) return Promise.resolve(md5.slice(0, 8));
+
   const history = path`/config/v1/items/${namespace}/${CONFIG_GROUP}/${`${group}.yaml`}/releases`;
   const cached = versions.get(history + md5);
   if (cached) return cached;

@@ -47,7 +47,7 @@
   {#if command}<Command {command} />{/if}
   <div class="row">
     <button class="primary" disabled={isBusy || !session.can("operator")}><Icon name="play" size={14} />{m.call}</button>
-    <span class="muted small">{m.callEffect}</span>
+    <span class="muted small">{session.denial("operator") ?? m.callEffect}</span>
   </div>
 </form>
 <ErrorNotice error={outcome.error} />

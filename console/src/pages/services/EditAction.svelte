@@ -1,12 +1,12 @@
 <!-- @component Edits the weight and the metadata of an instance. -->
 <script lang="ts">
-  import { common, Edit, get, url } from "../../lib";
+  import { common, Edit, get, url, type Scope } from "../../lib";
   import type { Endpoint, EndpointList } from "../../lib/api";
   import { Action, Field, Labels } from "../../ui";
   import { addressOf, editCommand, editInstance, type InstanceChange } from "./instance";
   import { m } from "./messages";
 
-  const { service, instance }: { service: string; instance: Endpoint } = $props();
+  const { service, instance, changes }: { service: string; instance: Endpoint; changes: Scope } = $props();
 
   const edit = new Edit({
     blank: { weight: 1, enabled: true, metadata: "", reset: false },
@@ -50,6 +50,7 @@
   submit={common.save}
   command={editCommand(service, instance, change)}
   invalid={Object.values(change).every((value) => value === undefined)}
+  {changes}
   {edit}
   onopen={() => edit.load()}
   run={() => edit.save((_, { version }) => editInstance(service, instance, change, version))}

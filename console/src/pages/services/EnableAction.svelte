@@ -1,5 +1,6 @@
 <!-- @component Takes instances offline, or brings them online if `enabled` is true. -->
 <script lang="ts">
+  import { scopes } from "../../lib";
   import type { Endpoint, EndpointList } from "../../lib/api";
   import { Action } from "../../ui";
   import { addressOf, editCommand, editInstance, isServing } from "./instance";
@@ -34,6 +35,7 @@
     label={enabled ? m.bringOnline : m.takeOffline}
     {effect}
     command={instances.map((instance) => editCommand(list.service, instance, { enabled })).join("\n")}
+    changes={scopes.service(list)}
     {run}
     done={enabled ? m.broughtOnline(instances.length) : m.tookOffline(instances.length)}
     {ondone}

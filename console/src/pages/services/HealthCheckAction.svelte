@@ -1,6 +1,6 @@
 <!-- @component Edits the health check of one of a service's clusters. -->
 <script lang="ts">
-  import { common, curl, Edit, get, optionsOf, put, url } from "../../lib";
+  import { common, curl, Edit, get, optionsOf, put, url, type Scope } from "../../lib";
   import type { ServiceProtection } from "../../lib/api";
   import { Action, Field } from "../../ui";
   import { checkTypes, m } from "./messages";
@@ -8,7 +8,7 @@
   const ROUTE = "/registry/v1/health-check";
   const DEFAULT_CHECKER = { type: "TCP", path: "", headers: "", expectedResponseCode: 200 };
 
-  const { service, clusters }: { service: string; clusters: string[] } = $props();
+  const { service, clusters, changes }: { service: string; clusters: string[]; changes: Scope } = $props();
 
   const edit = new Edit({
     blank: { cluster: "", port: null as number | null, ...DEFAULT_CHECKER },
@@ -38,6 +38,7 @@
   effect={m.healthCheckEffect}
   disabled={!clusters.length}
   command={curl("PUT", url(ROUTE, { service }), body)}
+  {changes}
   {edit}
   onopen={() => edit.load({ cluster: clusters[0] })}
   run={() => edit.save((_, { version }) => put(url(ROUTE, { service, expected_version: version }), body))}

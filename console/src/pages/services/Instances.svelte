@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { common, formatNumber, href, live, session, url } from "../../lib";
+  import { common, formatNumber, href, live, scopes, session, url } from "../../lib";
   import type { Endpoint, EndpointList, InstanceList, OfflineList } from "../../lib/api";
   import { Badge, Copy, Labels, Notice, Table, type Column, type Tone } from "../../ui";
   import EditAction from "./EditAction.svelte";
@@ -9,7 +9,7 @@
 
   const { list }: { list: EndpointList } = $props();
 
-  const hosts = live<OfflineList>(() => !session.isRestricted && "/registry/v1/offline?limit=10");
+  const hosts = live<OfflineList>(() => session.can("viewer") && "/registry/v1/offline?limit=10");
   const published = live<InstanceList>(() => url("/registry/v1/instances", { service: list.service, limit: 1000 }));
   const retained = $derived(published.data?.instances.filter(({ state }) => state === "grace" || state === "held").length ?? 0);
 
@@ -62,7 +62,7 @@
       <td>{instance.ephemeral ? common.yes : common.no}</td>
       <td><Labels labels={instance.metadata} /></td>
       <td class="actions">
-        <EditAction service={list.service} {instance} />
+        <EditAction service={list.service} {instance} changes={scopes.service(list)} />
         <EnableAction {list} instances={[instance]} enabled={!instance.enabled} small />
       </td>
     {/snippet}

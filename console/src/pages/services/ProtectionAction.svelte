@@ -1,13 +1,13 @@
 <!-- @component Edits the protection threshold of a service. -->
 <script lang="ts">
-  import { common, curl, Edit, get, put, url } from "../../lib";
+  import { common, curl, Edit, get, put, url, type Scope } from "../../lib";
   import type { ServiceProtection } from "../../lib/api";
   import { Action, Field } from "../../ui";
   import { m } from "./messages";
 
   const ROUTE = "/registry/v1/protection";
 
-  const { service }: { service: string } = $props();
+  const { service, changes }: { service: string; changes: Scope } = $props();
 
   const edit = new Edit({
     blank: { protect_threshold: 0 },
@@ -23,6 +23,7 @@
   label={m.protectThreshold}
   submit={common.save}
   command={curl("PUT", url(ROUTE, { service }), edit.form)}
+  {changes}
   {edit}
   onopen={() => edit.load()}
   run={() => edit.save((form, { version }) => put(url(ROUTE, { service, expected_version: version }), form))}

@@ -1,6 +1,6 @@
 <!-- @component The configurations, traffic, rules, traces and consumer groups of a service's application. -->
 <script lang="ts">
-  import { formatDuration, formatNumber, href, links, poll, selector, session, stripBidi, url } from "../../lib";
+  import { formatDuration, formatNumber, href, links, poll, scopes, selector, session, stripBidi, url } from "../../lib";
   import type { ConfigItemList, ConsumerGroupList, TraceSummary } from "../../lib/api";
   import { Badge, COLORS, MetricChart, Time } from "../../ui";
   import { kindNames } from "../traffic/messages";
@@ -14,10 +14,14 @@
 
   const { application, namespace }: { application: string; namespace: string } = $props();
 
+  const showsConfigs = $derived(session.shows("config") && session.mayRead(scopes.config({ namespace })));
+  const showsRules = $derived(session.shows("quota") && session.mayRead(scopes.rules(application)));
+  const showsGroups = $derived(session.shows("mq") && session.mayRead(scopes.consumerGroup()));
+
   const named = $derived({ contains: application, ignore_case: true, limit: ITEMS_MAX });
-  const configs = poll<ConfigItemList>(() => session.shows("config") && url("/config/v1/items", { namespace, ...named }), REFRESH_MS);
-  const groups = poll<ConsumerGroupList>(() => session.shows("mq") && url("/mq/v1/groups", named), REFRESH_MS);
-  const rules = followRules(() => session.shows("quota") && application, REFRESH_MS);
+  const configs = poll<ConfigItemList>(() => showsConfigs && url("/config/v1/items", { namespace, ...named }), REFRESH_MS);
+  const groups = poll<ConsumerGroupList>(() => showsGroups && url("/mq/v1/groups", named), REFRESH_MS);
+  const rules = followRules(() => showsRules && application, REFRESH_MS);
   const traces = poll<TraceSummary[]>(
     () => session.shows("observe") && url("/observe/v1/traces", { service: application, limit: ITEMS_MAX }),
     REFRESH_MS,
@@ -34,7 +38,7 @@
 
 <div class="heading"><h2 class="truncate">{stripBidi(m.related(application))}</h2><p class="muted small">{m.relatedHint}</p></div>
 <div class="columns">
-  {#if session.shows("config")}
+  {#if showsConfigs}
     <RelatedCard
       title={m.configs}
       href={href("configs", { ns: namespace, q: application })}
@@ -48,7 +52,7 @@
       {/snippet}
     </RelatedCard>
   {/if}
-  {#if session.shows("quota")}
+  {#if showsRules}
     <RelatedCard title={m.rules} href={links.rules(application)} resource={rules} items={ruleList} empty={m.noRules}>
       {#snippet children(entry)}
         <span class="truncate">{nameOf(entry)}</span>
@@ -56,7 +60,7 @@
       {/snippet}
     </RelatedCard>
   {/if}
-  {#if session.shows("mq")}
+  {#if showsGroups}
     <RelatedCard
       title={m.groups}
       href={href("groups", { q: application })}

@@ -7,7 +7,7 @@
 
   const unavailable = param("unavailable");
   const list = pagedList<Catalog>("/registry/v1/catalog", () => ({ namespace: route.namespace, unavailable: !!unavailable.value }));
-  const hosts = live<OfflineList>(() => !session.isRestricted && "/registry/v1/offline");
+  const hosts = live<OfflineList>(() => session.can("viewer") && "/registry/v1/offline");
 
   function health({ instances, healthy, subscribers }: CatalogService): [Tone, string] {
     if (!instances) return [subscribers ? "bad" : "neutral", m.noInstances];

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { common, href, live, url } from "../../lib";
+  import { common, href, live, scopes, url } from "../../lib";
   import type { EndpointList } from "../../lib/api";
   import { Badge, History, Load, NamespaceBadge, Page, Tabs } from "../../ui";
   import CallForm from "./CallForm.svelte";
@@ -36,8 +36,9 @@
   {/snippet}
   {#snippet actions()}
     {#if resource.data}
-      <ProtectionAction service={resource.data.service} />
-      <HealthCheckAction service={resource.data.service} clusters={[...new Set(endpoints.map(({ cluster }) => cluster))]} />
+      {@const changes = scopes.service(resource.data)}
+      <ProtectionAction service={resource.data.service} {changes} />
+      <HealthCheckAction service={resource.data.service} {changes} clusters={[...new Set(endpoints.map(({ cluster }) => cluster))]} />
     {/if}
     <HostOfflineAction suggestions={[...new Set(endpoints.map(({ ip }) => ip))]} />
   {/snippet}

@@ -1,6 +1,6 @@
 // The events of a service's timeline. Every source is replicated or gathered from all nodes, so each node shows the same events.
 
-import { describeError, get, href, links, namespaceId, PUBLIC_NAMESPACE, RequestError, selector, SERVICE_LABELS, session, url } from "../../lib";
+import { describeError, get, href, links, namespaceId, PUBLIC_NAMESPACE, RequestError, scopes, selector, SERVICE_LABELS, session, url } from "../../lib";
 import type { ConfigItemList, ListenedList, NamespaceRules, QueryResult, ReleaseList, ResultSeries } from "../../lib/api";
 import { seriesName } from "../../ui";
 import { itemLink, itemName, itemPath, type ItemKey } from "../configs/item";
@@ -191,8 +191,8 @@ export async function loadTimeline(subject: Subject, { sinceMs, untilMs }: { sin
   const range = { startMs: endMs - sinceMs, endMs, stepMs };
 
   const sources = [
-    { kind: "release", isEnabled: session.shows("config"), load: loadReleases },
-    { kind: "rules", isEnabled: session.shows("quota"), load: loadRuleChanges },
+    { kind: "release", isEnabled: session.shows("config") && session.mayRead(scopes.config({ namespace: subject.namespace })), load: loadReleases },
+    { kind: "rules", isEnabled: session.shows("quota") && session.mayRead(scopes.rules(subject.application)), load: loadRuleChanges },
     { kind: "instances", isEnabled: session.shows("metrics") && !!subject.registered, load: loadInstanceChanges },
     { kind: "alert", isEnabled: session.shows("metrics"), load: loadAlerts },
   ] as const;

@@ -1,13 +1,13 @@
 <!-- @component Adds a rule to the source of its kind, and keeps all other rules. -->
 <script lang="ts">
   import { onMount } from "svelte";
-  import { common, links, navigate, optionsOf } from "../../lib";
+  import { common, links, navigate, optionsOf, scopes, session } from "../../lib";
   import { Action, ErrorNotice, Field } from "../../ui";
   import { itemLabel, itemName } from "../configs/item";
   import { FIELDS, pruned, write, type Kind, type Rule } from "./fields";
   import { kindNames, m, sourceNames } from "./messages";
   import { replaced, type RuleBook } from "./rule-book";
-  import { commandsOf, followRules, publishChange, withSource, type EnforcedRules } from "./rule-sources";
+  import { changedScopes, commandsOf, followRules, publishChange, sourceScopes, withSource, type EnforcedRules } from "./rule-sources";
   import RuleForm from "./RuleForm.svelte";
 
   interface Props {
@@ -28,7 +28,8 @@
   /** The empty configuration that receives the first rule of its kind. An empty string selects the node. */
   let configName = $state("");
 
-  const loaded = followRules(() => open && app, 0);
+  const mayRead = $derived(session.mayRead(scopes.rules(app)));
+  const loaded = followRules(() => open && mayRead && app, 0);
   const planned = $derived(loaded.data && add(loaded.data));
   const targets = $derived(loaded.data?.sources[kind].type === "none" ? loaded.data.unassigned : []);
 
@@ -69,7 +70,9 @@
   bind:open
   command={planned && commandsOf(...planned)}
   invalid={loaded.loading}
-  run={() => publishChange(app, add)}
+  candidates={sourceScopes(fixedApp, known)}
+  changes={planned ? changedScopes(...planned) : scopes.rules(app || undefined)}
+  run={(approval) => publishChange(app, add, approval)}
   done={m.published(app)}
   ondone={() => fixedApp || navigate(links.rules(app))}
 >

@@ -28,7 +28,7 @@
   {#snippet badges()}{#if book.revision}<Badge>{m.revisionNumber(book.revision)}</Badge>{/if}{/snippet}
   {#snippet actions()}
     <a class="button" href={links.application(app)}>{m.traffic}</a>
-    <EditJson {app} />
+    <EditJson {app} known={rules.data} />
     <AddRule {app} known={rules.data} />
   {/snippet}
   {#if rules.data}<InstanceWarnings rules={rules.data} />{/if}

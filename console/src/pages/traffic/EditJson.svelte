@@ -5,10 +5,10 @@
   import { isObject } from "./fields";
   import { m } from "./messages";
   import { toText, withLocal } from "./rule-book";
-  import { changedKinds, commandsOf, loadRules, publishRules, type EnforcedRules } from "./rule-sources";
+  import { changedKinds, changedScopes, commandsOf, loadRules, publishRules, sourceScopes, type EnforcedRules } from "./rule-sources";
   import SourceNotice from "./SourceNotice.svelte";
 
-  const { app }: { app: string } = $props();
+  const { app, known }: { app: string; known?: EnforcedRules } = $props();
 
   const edit = new Edit<{ text: string }, EnforcedRules>({
     blank: { text: "" },
@@ -43,7 +43,9 @@
   onopen={() => edit.load()}
   command={rules && changed && commandsOf(rules, changed)}
   invalid={!changed}
-  run={() => edit.save(async (_, { source }) => source && changed && publishRules(source, changed))}
+  candidates={sourceScopes(app, known)}
+  changes={rules && changed ? changedScopes(rules, changed) : []}
+  run={(approval) => edit.save(async (_, { source }) => source && changed && publishRules(source, changed, approval))}
   done={m.published(app)}
 >
   <Editor label={m.ruleList} language="json" {problem} maxHeight={360} bind:value={edit.form.text} />

@@ -17,7 +17,7 @@
     <Notice tone="warn">
       <div class="row">
         {m.differs(addressOf(instance), kinds.map((kind) => kindNames[kind]).join(", "))}
-        <Action small wide role="viewer" label={m.showEnforced} title={addressOf(instance)}>
+        <Action small wide role={null} label={m.showEnforced} title={addressOf(instance)}>
           <Editor readonly label={m.ruleList} language="json" value={text} />
         </Action>
       </div>

@@ -1,6 +1,6 @@
 <!-- @component Restores an earlier revision of the node's rules, unless they have changed since the user saw the diff. -->
 <script lang="ts">
-  import { cli, Edit, put, url } from "../../lib";
+  import { cli, Edit, put, scopes, url } from "../../lib";
   import { Action, Diff } from "../../ui";
   import { KINDS } from "./fields";
   import { m } from "./messages";
@@ -29,6 +29,7 @@
   wide
   effect={m.rollBackEffect(rules.app, old.revision)}
   command={cli("guard", "rules", "rollback", rules.app, { to: old.revision })}
+  changes={scopes.rules(rules.app)}
   {edit}
   onopen={() => edit.load()}
   {run}

@@ -1,13 +1,13 @@
 <!-- @component Edits, enforces or deletes one rule. -->
 <script lang="ts">
   import { untrack } from "svelte";
-  import { common } from "../../lib";
+  import { common, scopes, type Approval } from "../../lib";
   import { Action } from "../../ui";
   import { FIELDS, pruned, type Rule } from "./fields";
   import { kindNames, m } from "./messages";
   import { isShadow, nameOf, replaced, type Entry } from "./rule-book";
   import { RuleEdit, storedRule } from "./rule-edit";
-  import { commandsOf, type EnforcedRules } from "./rule-sources";
+  import { changedScopes, commandsOf, type EnforcedRules } from "./rule-sources";
   import RuleForm from "./RuleForm.svelte";
   import SourceNotice from "./SourceNotice.svelte";
 
@@ -20,6 +20,12 @@
   const edit = new RuleEdit(app, kind);
   const seen = $derived(edit.base.source?.rules ?? rules);
 
+  const storedIn = $derived.by(() => {
+    const source = rules.sources[kind];
+    const isInConfig = source.type === "config" && !isShadow(entry) && entry.index !== undefined;
+    return isInConfig ? scopes.config(source.config.key) : scopes.rules(app);
+  });
+
   const update: Change = (rule) => ({ kind, rule: pruned(FIELDS[kind], rule) });
   const enforce: Change = (rule) => ({ kind, rule: { ...rule, shadow: undefined } });
   const remove: Change = () => undefined;
@@ -29,7 +35,9 @@
   const propsOf = (change: Change) => ({
     ...shared,
     command: edit.base.source && commandsOf(seen, preview(change)),
-    run: () => edit.publish(change),
+    candidates: [storedIn],
+    changes: [storedIn, ...(edit.base.source ? changedScopes(seen, preview(change)) : [])],
+    run: (approval: Approval) => edit.publish(change, approval),
   });
 </script>
 

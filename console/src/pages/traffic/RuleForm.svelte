@@ -29,7 +29,9 @@
 {#if rules && !isShadow({ kind, rule })}<SourceNotice {rules} kinds={[kind]} />{/if}
 {#key kind}<RuleFields fields={FIELDS[kind]} resources={suggestions} bind:rule />{/key}
 {#if rules && changed}
-  {#if typeof rule.resource === "string" && !kind.startsWith("gw-")}<Replay resource={rule.resource} rules={changed.local} />{/if}
+  {#if session.can("operator") && typeof rule.resource === "string" && !kind.startsWith("gw-")}
+    <Replay resource={rule.resource} rules={changed.local} />
+  {/if}
   <details>
     <summary>{m.changes}</summary>
     <Diff before={toText(rules.book)} after={toText(changed)} beforeLabel={m.current} afterLabel={m.edited} language="json" />

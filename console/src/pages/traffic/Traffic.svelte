@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { route } from "../../lib";
+  import { route, session } from "../../lib";
   import { Page, Tabs } from "../../ui";
   import ApplicationRules from "./ApplicationRules.svelte";
   import Machines from "./Machines.svelte";
@@ -13,7 +13,7 @@
   const tabs = [
     { id: "resources", label: m.resources },
     { id: "machines", label: m.machines },
-    { id: "cluster", label: m.tokenServer },
+    ...(session.can("viewer") ? [{ id: "cluster", label: m.tokenServer }] : []),
   ];
 </script>
 

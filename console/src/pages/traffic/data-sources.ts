@@ -39,11 +39,6 @@ export function ignoreMissing(error: unknown): undefined {
   if (!(error instanceof RequestError && error.status === 404)) throw error;
 }
 
-/** A user may have rights for an application's rules, but for no configuration. */
-function ignoreInaccessible(error: unknown): undefined {
-  if (!(error instanceof RequestError && error.status === 403)) ignoreMissing(error);
-}
-
 /** Parses a list of rules. Like fastjson, it accepts comments and trailing commas. */
 function parseRules(content: string): Rule[] | undefined {
   const withoutComments = content.replace(/("(?:\\.|[^"\\])*")|\/\/.*|\/\*[^]*?\*\//g, "$1");
@@ -69,7 +64,7 @@ async function readCandidate({ namespace, group, data_id }: ListenedItem, app: s
 /** Returns the lists of rules that clients watch from these addresses, and that the user may read. */
 export async function findCandidates(app: string, ips: string[]): Promise<DataSource[]> {
   if (!session.shows("config")) return [];
-  const listen = (ip: string) => get<ListenedList>(url("/config/v1/listeners", { ip })).catch(ignoreInaccessible);
+  const listen = (ip: string) => get<ListenedList>(url("/config/v1/listeners", { ip })).catch(ignoreMissing);
   const lists = await Promise.all([...new Set(ips)].slice(0, ADDRESSES_MAX).map(listen));
   const watched = new Map(lists.flatMap((list) => list?.items ?? []).map((item) => [itemName(item), item]));
 

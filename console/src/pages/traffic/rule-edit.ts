@@ -1,6 +1,6 @@
 // The edit of one rule. It conflicts only with a change of that rule, and is otherwise applied to the newest rules.
 
-import { Edit, isSame, type Stored } from "../../lib";
+import { Edit, isSame, type Approval, type Stored } from "../../lib";
 import { areSameRules } from "./compare";
 import { FIELDS, type Kind, type Rule } from "./fields";
 import { f } from "./messages";
@@ -48,11 +48,11 @@ export class RuleEdit extends Edit<Rule, Located> {
   }
 
   /** Replaces the rule with the result of `change`, or deletes it if there is none. */
-  publish(change: (rule: Rule) => Entry | undefined): Promise<void> {
+  publish(change: (rule: Rule) => Entry | undefined, approval: Approval): Promise<void> {
     return this.save(async (rule, { source }) => {
       // Without a source, the user has chosen to create a deleted rule again.
       const rules = source?.rules ?? (await loadRules(this.#app));
-      await publishRules(rules, replaced(rules.book, source?.entry, change(rule)));
+      await publishRules(rules, replaced(rules.book, source?.entry, change(rule)), approval);
     });
   }
 }

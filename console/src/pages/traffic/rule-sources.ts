@@ -3,7 +3,7 @@
 // Sentinel replaces all rules of a kind at once, so each kind has exactly one source: the node, a configuration, or something in the
 // application that the node cannot see.
 
-import { cli, get, isSame, pollWith, put, RequestError, url, type Resource, type Rows } from "../../lib";
+import { approvalFlags, cli, get, isSame, pollWith, put, RequestError, scopes, url, type Approval, type Resource, type Rows, type Scope } from "../../lib";
 import type { InstanceRules, NamespaceRules } from "../../lib/api";
 import { itemName, itemPath, versionOf } from "../configs/item";
 import { areSameRules } from "./compare";
@@ -138,36 +138,54 @@ function plan(rules: EnforcedRules, after: RuleBook): { configs: [DataSource, Ru
 }
 
 /** Publishes a list through the ordinary route of configurations, so the user's permissions and the namespace's approvals apply. */
-function publishToSource({ key, item }: DataSource, rules: Rule[]): Promise<unknown> {
+function publishToSource({ key, item }: DataSource, rules: Rule[], approval: Approval): Promise<unknown> {
   const indent = /^[ \t]+/m.exec(item?.live?.content ?? "")?.[0] ?? "  ";
   const about = { ...item?.live?.about, type: item?.live?.about.type || "json", author: "" };
   const release = { ...about, content: `${JSON.stringify(rules, null, indent)}\n`, expected_md5: item?.live?.md5 ?? "" };
-  return put(url(itemPath(key), { expected_version: item ? versionOf(item) : 0 }), release);
+  return put(url(itemPath(key), { expected_version: item ? versionOf(item) : 0, ...approval.queryFor(key.namespace) }), release);
 }
 
 /** Stores each changed kind in its source. It fails with a conflict if that source has changed since `rules` were read. */
-export async function publishRules(rules: EnforcedRules, after: RuleBook): Promise<void> {
+export async function publishRules(rules: EnforcedRules, after: RuleBook, approval: Approval): Promise<void> {
   const reason = changedKinds(rules, after).map((kind) => obstacle(rules, kind)).find(Boolean);
   if (reason) throw new Error(reason);
 
   const { configs, node } = plan(rules, after);
-  for (const [config, list] of configs) await publishToSource(config, list);
+  for (const [config, list] of configs) await publishToSource(config, list, approval);
   if (!isSame(node, rules.stored)) await publish(rules.app, rules.stored, node);
 }
 
 /** Applies a change of one rule to the newest rules, and repeats that if another change comes in between. */
-export async function publishChange(app: string, change: (rules: EnforcedRules) => [EnforcedRules, RuleBook], attempts = 3): Promise<void> {
+export async function publishChange(
+  app: string,
+  change: (rules: EnforcedRules) => [EnforcedRules, RuleBook],
+  approval: Approval,
+  attempts = 3,
+): Promise<void> {
   try {
-    await publishRules(...change(await loadRules(app)));
+    await publishRules(...change(await loadRules(app)), approval);
   } catch (error) {
     const isConflict = error instanceof RequestError && error.reason === "edit_conflict";
     if (!isConflict || attempts === 1) throw error;
-    await publishChange(app, change, attempts - 1);
+    await publishChange(app, change, approval, attempts - 1);
   }
+}
+
+/** Returns the objects that a change writes. */
+export function changedScopes(rules: EnforcedRules, after: RuleBook): Scope[] {
+  const { configs, node } = plan(rules, after);
+  const configScopes = configs.map(([{ key }]) => scopes.config(key));
+  return isSame(node, rules.stored) ? configScopes : [...configScopes, scopes.rules(rules.app)];
+}
+
+/** Returns the objects that store an application's rules. Write access to one of them allows some change. */
+export function sourceScopes(app: string | undefined, rules: EnforcedRules | undefined): Scope[] {
+  const assigned = Object.values(rules?.sources ?? {}).flatMap((source) => (source.type === "config" ? [source.config] : []));
+  return [scopes.rules(app), ...[...assigned, ...(rules?.unassigned ?? [])].map(({ key }) => scopes.config(key))];
 }
 
 export function commandsOf(rules: EnforcedRules, after: RuleBook): string {
   const { configs, node } = plan(rules, after);
-  const publishes = configs.map(([{ key }]) => cli("config", "put", itemName(key), "rules.json"));
+  const publishes = configs.map(([{ key }]) => cli("config", "put", itemName(key), "rules.json", approvalFlags(key.namespace)));
   return [...publishes, commandOf(rules.app, rules.stored, node)].filter(Boolean).join("\n");
 }

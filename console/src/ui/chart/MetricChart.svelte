@@ -1,7 +1,7 @@
-<!-- @component A card with a chart of PromQL queries over the most recent period. It refreshes itself. -->
+<!-- @component A card with a chart of PromQL queries over the most recent period. It refreshes itself. It needs a viewer. -->
 <script lang="ts">
   import type { Snippet } from "svelte";
-  import { get, repeat, url } from "../../lib";
+  import { get, repeat, session, url } from "../../lib";
   import type { ExemplarList, QueryResult, TraceExemplar } from "../../lib/api";
   import Card from "../Card.svelte";
   import ErrorNotice from "../ErrorNotice.svelte";
@@ -81,17 +81,21 @@
   }
 
   $effect(() => {
+    if (!session.can("viewer")) return;
+
     const request = JSON.parse(requestText) as Request;
     const loadOrFail = () => load(request).catch((error): Result => ({ series: [], error }));
     return repeat(loadOrFail, request.intervalMs, (loaded) => (result = loaded));
   });
 </script>
 
-<Card {title} {actions}>
-  {#if result?.error}
-    <ErrorNotice error={result.error} />
-  {:else}
-    <Warnings warnings={result?.warnings} />
-    <Chart label={title} series={result?.series ?? []} exemplars={result?.exemplars} range={result?.range} loading={!result} {...chart} />
-  {/if}
-</Card>
+{#if session.can("viewer")}
+  <Card {title} {actions}>
+    {#if result?.error}
+      <ErrorNotice error={result.error} />
+    {:else}
+      <Warnings warnings={result?.warnings} />
+      <Chart label={title} series={result?.series ?? []} exemplars={result?.exemplars} range={result?.range} loading={!result} {...chart} />
+    {/if}
+  </Card>
+{/if}

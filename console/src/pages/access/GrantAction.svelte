@@ -1,0 +1,62 @@
+<!-- @component Adds a grant, or changes the permission of `grant`. -->
+<script lang="ts">
+  import { common, Edit, get, put, url, type Rows } from "../../lib";
+  import type { UserGrant } from "../../lib/api";
+  import { Action, Field } from "../../ui";
+  import { describeObjects, grantCommand, grantPath, toForm, toGrants, type GrantForm } from "./grant";
+  import GrantFields from "./GrantFields.svelte";
+  import { grantKinds, m } from "./messages";
+
+  /** Grants have no version, so the form compares their permission before it saves. */
+  const EXISTS = 1;
+  const PAGE_SIZE = 1000;
+
+  const { grant }: { grant?: UserGrant } = $props();
+
+  const permissions = [
+    { value: false, label: m.read },
+    { value: true, label: m.readWrite },
+  ];
+
+  const edit = new Edit<GrantForm>({
+    blank: { user: "", sso_group: false, kind: "namespace", namespace: "", name: "*", writes: false },
+    labels: {
+      user: m.holder,
+      sso_group: [m.holderKind, { true: m.ssoGroup, false: common.user }],
+      kind: [m.objects, grantKinds],
+      namespace: common.namespace,
+      name: common.name,
+      writes: [m.permission, { true: m.readWrite, false: m.read }],
+    },
+    async read(form) {
+      const { rows } = await get<Rows<UserGrant>>(url("/config/v1/grants", { contains: form.user, limit: PAGE_SIZE }));
+      const paths = toGrants(form).map(grantPath);
+      const stored = rows.filter((row) => paths.includes(grantPath(row)));
+      return stored.length ? { form: { ...form, writes: stored.some(({ writes }) => writes) }, version: EXISTS } : undefined;
+    },
+  });
+  const form = $derived(edit.form);
+
+  const run = () =>
+    edit.save(async (saved) => {
+      for (const stored of toGrants(saved)) await put(grantPath(stored), { write: stored.writes });
+    });
+</script>
+
+<Action
+  role="admin"
+  small={!!grant}
+  icon={grant ? undefined : "plus"}
+  label={grant ? common.edit : m.addGrant}
+  title={grant && m.editGrant(grant.user)}
+  submit={grant && common.save}
+  effect={grant ? describeObjects(form) : m.grantsHint}
+  command={form.user && grantCommand("grant", form)}
+  {edit}
+  onopen={() => edit.start(grant && { form: toForm(grant), version: EXISTS })}
+  {run}
+  done={m.granted(form.user)}
+>
+  {#if !grant}<GrantFields bind:form={edit.form} />{/if}
+  <Field label={m.permission} options={permissions} bind:value={form.writes} />
+</Action>

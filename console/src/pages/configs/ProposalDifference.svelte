@@ -1,0 +1,37 @@
+<!-- @component The effect of a proposal on the content, the metadata and the audience of one release. -->
+<script lang="ts">
+  import { common, DASH } from "../../lib";
+  import type { ProposedDifference, ProposedValue } from "../../lib/api";
+  import { Card, Diff, Notice, Table } from "../../ui";
+  import FormatWarning from "./FormatWarning.svelte";
+  import { describeAudience, formatOfName, languageOf, ROLLOUT, type ItemKey } from "./item";
+  import { m } from "./messages";
+
+  const FIELDS: [string, (value: ProposedValue) => string | null][] = [
+    [m.audience, ({ audience }) => audience && describeAudience(audience)],
+    [m.format, ({ about }) => about.type],
+    [m.application, ({ about }) => about.application],
+    [m.tags, ({ about }) => about.tags],
+    [common.description, ({ about }) => about.description],
+    [m.dataKey, ({ about }) => about.encrypted_data_key],
+  ];
+
+  const { key, difference }: { key: ItemKey; difference: ProposedDifference } = $props();
+
+  const { gray, before, after } = $derived(difference);
+  const format = $derived((after ?? before)?.about.type || formatOfName(key.data_id) || "text");
+  const title = $derived(gray === null ? m.currentRelease : gray === ROLLOUT ? m.gray : m.grayNamed(gray));
+  const fields = $derived(FIELDS.map(([label, read]) => ({ label, old: (before && read(before)) || DASH, new: (after && read(after)) || DASH })));
+  const changedFields = $derived(fields.filter((field) => field.old !== field.new));
+</script>
+
+<Card {title}>
+  {#if after}<FormatWarning dataId={key.data_id} {format} content={after.content} />
+  {:else}<Notice tone="warn">{m.removesRelease}</Notice>{/if}
+  <Diff before={before?.content ?? ""} after={after?.content ?? ""} beforeLabel={m.now} afterLabel={m.afterApproval} language={languageOf(format)} />
+  {#if after && changedFields.length}
+    <Table label="{title}: {m.changedFields}" rows={changedFields} columns={[m.changedFields, m.now, m.afterApproval]}>
+      {#snippet row(field)}<td>{field.label}</td><td>{field.old}</td><td>{field.new}</td>{/snippet}
+    </Table>
+  {/if}
+</Card>
