@@ -64,6 +64,7 @@ test("a second user reviews and approves, which outdates the other proposal", as
   const second = await propose(path, { content: "a: 3\n", audience: { percent: 25 } });
 
   await logIn(page, node, "erik");
+  await open(page, "/configs");
   await page.locator("main a[href='#/proposals']").click();
   await page.locator(`main a[href='#/proposals/${second}']`).click();
   await shows(row(page, "25%"), t("Audience"));

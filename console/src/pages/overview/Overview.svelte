@@ -2,7 +2,6 @@
   import { clock, formatNumber, formatRelative, href, live, session } from "../../lib";
   import type { Overview } from "../../lib/api";
   import { Badge, Load, Notice, Page, Stat } from "../../ui";
-  import OpenProposals from "../configs/OpenProposals.svelte";
   import Charts from "./Charts.svelte";
   import { m } from "./messages";
   import ProblemCard from "./ProblemCard.svelte";
@@ -35,7 +34,6 @@
   <Load {resource}>
     {#snippet children({ cluster, totals, warnings })}
       {#if warnings.length}<Notice tone="warn"><strong>{m.incomplete}</strong> <span lang="en">{warnings.join("; ")}</span></Notice>{/if}
-      <OpenProposals />
       <div class="stats">
         {#if cluster}
           {@const up = cluster.nodes.filter((node) => node.alive).length}
