@@ -33,6 +33,8 @@ pub struct Chunk {
     pub bytes: Vec<u8>,
     /// Whether the piece is a further row of the previous statement.
     pub is_row: bool,
+    /// Whether another `INSERT` starts inside the piece, also in a part that was not kept.
+    pub has_inner_insert: bool,
 }
 
 impl Chunk {
@@ -167,6 +169,7 @@ impl<R: BufRead> ChunkReader<R> {
 
         let mut depth = 0_usize;
         let mut syntax_bytes = 0;
+        let mut recent_words = RecentWords::default();
         while let Some(byte) = self.read_byte()? {
             let line = self.line;
             // Comments become white space. A chunk ends at a semicolon, or between the rows of an
@@ -199,6 +202,9 @@ impl<R: BufRead> ChunkReader<R> {
                     continue;
                 }
             }
+
+            recent_words.push(byte);
+            chunk.has_inner_insert |= recent_words.start_an_insert();
 
             // Of an unwanted statement, only the start is kept.
             let is_repeated_blank = matches!(byte, b' ' | b'\t') && chunk.bytes.ends_with(&[byte]);
@@ -248,6 +254,27 @@ impl<R: BufRead> ChunkReader<R> {
             return Err(DumpError::Invalid(self.line, reason.to_owned()));
         }
         Ok(None)
+    }
+}
+
+/// The last 16 bytes outside strings, in lower case and with one space between words.
+#[derive(Default)]
+struct RecentWords(u128);
+
+impl RecentWords {
+    fn push(&mut self, byte: u8) {
+        let is_in_word = byte.is_ascii_alphanumeric() || byte == b'_';
+        let byte = if is_in_word { byte } else { b' ' };
+        if is_in_word || self.0 & 0xff != u128::from(b' ') {
+            self.0 = self.0 << 8 | u128::from(byte.to_ascii_lowercase());
+        }
+    }
+
+    /// The leading space excludes the first word of a piece.
+    fn start_an_insert(&self) -> bool {
+        const STARTS: [&[u8]; 3] = [b" insert into ", b" insert ignore ", b" replace into "];
+        let bytes = self.0.to_be_bytes();
+        bytes[15] == b' ' && STARTS.iter().any(|start| bytes.ends_with(start))
     }
 }
 

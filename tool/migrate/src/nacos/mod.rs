@@ -70,7 +70,7 @@ fn planned_findings(
 }
 
 /// Prints the plan of a dry run, and the result that the real run would have.
-fn preview(planned: Vec<(Finding, bool)>, omissions: Vec<Finding>, report: &mut Report) {
+fn report_dry_run(planned: Vec<(Finding, bool)>, omissions: Vec<Finding>, report: &mut Report) {
     let writes = planned.iter().filter(|(_, is_written)| *is_written).count();
     let remaining = planned
         .iter()
@@ -125,7 +125,7 @@ pub(crate) async fn migrate_nacos(arguments: &NacosArguments) -> Result<bool, Er
     let namespaces = migration.namespaces.borrow().clone();
     let omissions = omissions::find_omissions(source, target, &namespaces).await?;
     if arguments.target.dry_run {
-        preview(
+        report_dry_run(
             planned_findings(plan, instance_plan),
             omissions,
             &mut report,

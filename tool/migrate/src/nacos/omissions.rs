@@ -6,7 +6,7 @@ use crate::report::{Finding, State};
 
 const DUMP_ADVICE: &str = "`diwan config import` reads them from an SQL dump";
 
-fn omitted(kind: &'static str, name: &str, reason: String) -> Finding {
+fn omission_finding(kind: &'static str, name: &str, reason: String) -> Finding {
     Finding::new(kind, &name, State::Omitted(reason))
 }
 
@@ -23,7 +23,7 @@ pub(super) async fn find_omissions(
     if used.is_none() && !source.is_diwan() {
         let reason =
             "any that applications use but Nacos does not list; name them with --namespace";
-        findings.push(omitted("namespace", "*", reason.to_owned()));
+        findings.push(omission_finding("namespace", "*", reason.to_owned()));
     }
 
     let mut namespaces = used.unwrap_or_default();
@@ -34,22 +34,22 @@ pub(super) async fn find_omissions(
         .filter(|id| !migrated_namespaces.contains(id))
     {
         let reason = "everything in it; name all namespaces with --namespace";
-        findings.push(omitted("namespace", id, reason.to_owned()));
+        findings.push(omission_finding("namespace", id, reason.to_owned()));
     }
 
     let reason = format!("the password, roles and permissions; {DUMP_ADVICE}");
     match source.user_names().await {
-        None => findings.push(omitted("user", "*", reason)),
+        None => findings.push(omission_finding("user", "*", reason)),
         Some(names) => {
             let existing = target.user_names().await.unwrap_or_default();
             let missing = names.difference(&existing);
-            findings.extend(missing.map(|name| omitted("user", name, reason.clone())));
+            findings.extend(missing.map(|name| omission_finding("user", name, reason.clone())));
         }
     }
 
     let reason = format!(
         "earlier releases, releases for a tag, and betas without a live value; {DUMP_ADVICE}"
     );
-    findings.push(omitted("config", "*", reason));
+    findings.push(omission_finding("config", "*", reason));
     Ok(findings)
 }

@@ -15,6 +15,8 @@ pub(super) enum ChangeError {
     Unsupported,
     #[error("the result is larger than {VALUE_BYTES_MAX} bytes")]
     TooLarge,
+    #[error("a row matches only if letter case is ignored, which depends on the database")]
+    AmbiguousCase,
 }
 
 impl From<StatementError> for ChangeError {
@@ -23,7 +25,7 @@ impl From<StatementError> for ChangeError {
     }
 }
 
-fn require(condition: bool) -> Result<(), ChangeError> {
+fn require_supported(condition: bool) -> Result<(), ChangeError> {
     condition.then_some(()).ok_or(ChangeError::Unsupported)
 }
 
@@ -37,10 +39,10 @@ enum Expression {
 
 impl Expression {
     fn parse(tokens: &mut Tokens, depth: usize) -> Result<Self, ChangeError> {
-        require(depth < EXPRESSION_DEPTH_MAX)?;
+        require_supported(depth < EXPRESSION_DEPTH_MAX)?;
         let argument = |tokens: &mut Tokens, delimiter| {
             let argument = Self::parse(tokens, depth + 1)?;
-            require(tokens.accept_symbol(delimiter)).map(|()| argument)
+            require_supported(tokens.accept_symbol(delimiter)).map(|()| argument)
         };
 
         let mut lookahead = tokens.clone();
@@ -113,7 +115,7 @@ impl Change {
         let mut has_more = tokens.accept_word(&["set"]);
         while has_more {
             let column = parse_column_name(tokens)?;
-            require(tokens.accept_symbol('='))?;
+            require_supported(tokens.accept_symbol('='))?;
             change
                 .assignments
                 .push((column, Expression::parse(tokens, 0)?));
@@ -123,19 +125,20 @@ impl Change {
         has_more = tokens.accept_word(&["where"]);
         while has_more {
             let mut lookahead = tokens.clone();
-            require(parse_value(&mut lookahead, "").is_err())?;
+            require_supported(parse_value(&mut lookahead, "").is_err())?;
             let column = parse_column_name(tokens)?;
-            require(tokens.accept_symbol('='))?;
+            require_supported(tokens.accept_symbol('='))?;
             let value = parse_value(tokens, &column)?;
             change.conditions.push((column, value));
             has_more = tokens.accept_word(&["and"]);
         }
 
-        require(tokens.next().is_none())?;
+        require_supported(tokens.next().is_none())?;
         Ok(change)
     }
 
     pub(super) fn selects(&self, row: &Row) -> Result<bool, ChangeError> {
+        let mut differs_in_case = false;
         for (column, value) in &self.conditions {
             let stored = match (row.get(column), &**column) {
                 (Some(stored), _) => Some(&**stored),
@@ -144,9 +147,16 @@ impl Change {
                 (None, "tenant_id") => Some(""),
                 (None, _) => None,
             };
-            if stored.is_none() || stored != value.as_deref() {
-                return Ok(false);
+            match stored.zip(value.as_deref()) {
+                Some((stored, value)) if stored.eq_ignore_ascii_case(value) => {
+                    differs_in_case |= stored != value;
+                }
+                _ => return Ok(false),
             }
+        }
+
+        if differs_in_case {
+            return Err(ChangeError::AmbiguousCase);
         }
         Ok(true)
     }

@@ -28,6 +28,14 @@ const MODIFIERS: [&str; 10] = [
     "exists",
     "from",
 ];
+/// The first words of the other statements that a dump may contain. They add no row.
+const IGNORED_VERBS: [&str; 23] = [
+    "alter", "analyze", "begin", "change", "comment", "commit", "create", "deallocate", "drop",
+    "execute", "flush", "grant", "lock", "optimize", "prepare", "reset", "revoke", "select", "set",
+    "show", "start", "stop", "unlock",
+];
+/// Settings with which a backslash in a string is not an escape.
+const LITERAL_BACKSLASH_SETTINGS: [&str; 2] = ["no_backslash_escapes", "standard_conforming_strings"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {
@@ -142,6 +150,8 @@ pub(super) struct Script {
     current_database: String,
     /// The columns of the current `INSERT`. Empty if they are unknown.
     insert_columns: Vec<String>,
+    /// Whether another delimiter than the semicolon is in effect, as around a stored routine.
+    is_in_routine: bool,
 }
 
 impl Script {
@@ -165,7 +175,8 @@ impl Script {
         Ok(script)
     }
 
-    /// Executes `USE`, and ignores the other statements that name no table.
+    /// Executes a statement that names no table. An unknown one is an error, because it may be a
+    /// damaged `INSERT`.
     fn execute_other(&mut self, chunk: &Chunk) -> Result<(), SourceError> {
         let text = String::from_utf8_lossy(&chunk.bytes);
         let mut tokens = Tokens::new(&text);
@@ -173,9 +184,26 @@ impl Script {
             return Err(missing_semicolon_error(chunk));
         }
 
-        if tokens.accept_word(&["use"]) {
-            let name = text.trim()["use".len()..].trim().trim_matches(['`', '"']);
-            self.current_database = name.to_lowercase();
+        let statement = text.trim().to_lowercase();
+        let last_name = statement.rsplit(['`', '"', ' ', '\n']).find(|name| !name.is_empty());
+        let last_name = last_name.unwrap_or_default();
+        let invalid = |reason: &str| DumpError::Invalid(chunk.line, reason.to_owned()).into();
+
+        // `DELIMITER $$` is followed by the routine, and `DELIMITER ;` ends a piece.
+        if statement.contains("delimiter") {
+            self.is_in_routine = !statement.ends_with("delimiter");
+        } else if tokens.accept_word(&["use"]) {
+            let name = statement["use".len()..].trim().trim_matches(['`', '"']);
+            name.clone_into(&mut self.current_database);
+        } else if !self.is_in_routine && !tokens.clone().accept_word(&IGNORED_VERBS) {
+            return Err(invalid("this is not a statement of a MySQL dump; check the line before it too"));
+        } else if tokens.accept_word(&["drop"]) && tokens.accept_word(&["database", "schema"]) {
+            self.databases.remove(last_name);
+        } else if LITERAL_BACKSLASH_SETTINGS.iter().any(|setting| statement.contains(setting)) {
+            return Err(invalid(
+                "strings without backslash escapes are not supported; load the file into MySQL \
+                 and dump that",
+            ));
         }
         Ok(())
     }
@@ -194,6 +222,9 @@ impl Script {
         let name = head.database.as_ref().unwrap_or(&self.current_database);
         let database = self.databases.entry(name.clone()).or_default();
         let Some(table) = Table::from_name(&head.table) else {
+            if chunk.has_inner_insert {
+                return Err(missing_semicolon_error(chunk));
+            }
             if matches!(head.verb, Verb::Insert(_)) {
                 database.other_tables.insert(head.table.clone());
             }

@@ -19,7 +19,7 @@ fn read_all(dump: &[u8], database: Option<&str>) -> Result<(Source, Vec<SourceIt
 }
 
 /// Returns the data ID and the live content of each configuration.
-fn contents(dump: &str) -> Vec<(String, String)> {
+fn live_contents(dump: &str) -> Vec<(String, String)> {
     let (_, items) =
         read_all(dump.as_bytes(), None).unwrap_or_else(|error| panic!("{error}: {dump}"));
     let content = |SourceItem { item, .. }| (item.data_id, item.live.unwrap().content);
@@ -127,7 +127,7 @@ fn rows_without_columns_need_the_layout_of_a_release() {
                '2020-01-01 00:00:00',NULL,NULL,'','',NULL,NULL,NULL,'text',NULL";
     for last_columns in [");", ",'');"] {
         assert_eq!(
-            contents(&format!("{row}{last_columns}")),
+            live_contents(&format!("{row}{last_columns}")),
             [("a".into(), "x".into())]
         );
     }
@@ -158,7 +158,7 @@ fn later_statements_change_earlier_rows() {
         ("TRUNCATE TABLE config_info;".into(), None),
         ("DROP TABLE IF EXISTS `config_info`;".into(), None),
     ] {
-        let found = contents(&format!("{INSERT} ('a','g','','1'); {statement}"));
+        let found = live_contents(&format!("{INSERT} ('a','g','','1'); {statement}"));
         assert_eq!(
             found.first().map(|(_, content)| &**content),
             expected,
@@ -181,13 +181,44 @@ fn two_values_for_the_public_namespace_are_an_invalid_entry() {
 }
 
 #[test]
+fn a_statement_that_would_lose_or_change_rows_names_its_line() {
+    let row = "('b','g','','2')";
+    let long_row = format!("('{}')", "x".repeat(1_000));
+
+    for (statement, reason) in [
+        (format!("{row};"), "not a statement"),
+        (INSERT.replace("INSERT", "INSRT") + row + ";", "not a statement"),
+        ("LOAD DATA INFILE 'a' INTO TABLE config_info;".to_owned(), "not a statement"),
+        (format!("INSERT INTO other VALUES {long_row}\n{INSERT} {row};"), "no semicolon"),
+        (format!("DROP TABLE other\n{INSERT} {row};"), "no semicolon"),
+        ("SET sql_mode='NO_BACKSLASH_ESCAPES';".to_owned(), "backslash"),
+        ("SET standard_conforming_strings = on;".to_owned(), "backslash"),
+        ("DELETE FROM config_info WHERE data_id='A';".to_owned(), "letter case"),
+    ] {
+        let error = error_of(format!("{INSERT} ('a','g','','1');\n{statement}").as_bytes());
+        assert!(error.contains("line 2") && error.contains(reason), "{statement}: {error}");
+    }
+}
+
+#[test]
+fn routines_are_skipped_and_a_dropped_database_loses_its_rows() {
+    let dump = format!(
+        "USE n; {INSERT} ('old','g','','1');\n\
+         DROP DATABASE IF EXISTS `N`; CREATE DATABASE n; USE n;\n\
+         DELIMITER $$\nCREATE PROCEDURE p() BEGIN DECLARE a INT; CALL q(); END$$\nDELIMITER ;\n\
+         INSERT INTO other VALUES ('insert into x');\n{INSERT} ('new','g','','2');"
+    );
+    assert_eq!(live_contents(&dump), [("new".to_owned(), "2".to_owned())]);
+}
+
+#[test]
 fn converted_line_breaks_are_restored_only_if_the_md5_shows_them() {
     for stored in ["a\nb", "a\r\nb"] {
         let md5 = md5::compute(stored);
         let dump = format!(
             "INSERT INTO config_info (data_id, content, md5) VALUES ('a', 'a\r\nb', '{md5:x}');"
         );
-        assert_eq!(contents(&dump)[0].1, stored);
+        assert_eq!(live_contents(&dump)[0].1, stored);
     }
 }
 
@@ -375,7 +406,7 @@ fn write_dump(rows: &BTreeMap<String, String>, style: usize) -> String {
 #[test]
 fn a_long_hexadecimal_literal_is_one_value() {
     let dump = format!("{INSERT} ('a','g','',0x{});", "61".repeat(50_000));
-    assert_eq!(contents(&dump)[0].1, "a".repeat(50_000));
+    assert_eq!(live_contents(&dump)[0].1, "a".repeat(50_000));
 }
 
 proptest! {
@@ -386,7 +417,7 @@ proptest! {
         rows in prop::collection::btree_map("[a-z]{1,4}", r#"([a0n%_'"`\\(),;# \n\r\x00对😀]|-- |/\*|\*/){0,20}"#, 1..5),
         style in 0..5_usize,
     ) {
-        prop_assert_eq!(contents(&write_dump(&rows, style)), Vec::from_iter(rows));
+        prop_assert_eq!(live_contents(&write_dump(&rows, style)), Vec::from_iter(rows));
     }
 
     #[test]
