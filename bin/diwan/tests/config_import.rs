@@ -38,7 +38,7 @@ fn item_names(node: &Node) -> Vec<String> {
 
 /// Runs an import as a dry run and then for real. Checks that the dry run changes nothing and has
 /// the same result, and returns the exit code with the standard output and the standard error.
-fn import(node: &Node, arguments: &[&str]) -> (i32, String) {
+fn run_import(node: &Node, arguments: &[&str]) -> (i32, String) {
     let state = || [node.get("/config/v1/items"), node.get("/config/v1/users")];
     let command = [&["config", "import"], arguments].concat();
 
@@ -69,7 +69,7 @@ fn a_dump_is_imported_with_its_history_and_names_what_is_left_behind() {
     // The error is in the last statement.
     let broken = write_file(root.path(), "broken.sql", &DUMP[..DUMP.len() - 5]);
     let line = format!("line {}: the file ends inside", DUMP.lines().count());
-    assert_result(import(&node, &[&broken]), 1, &[&line]);
+    assert_result(run_import(&node, &[&broken]), 1, &[&line]);
 
     let dump = write_file(
         root.path(),
@@ -77,12 +77,12 @@ fn a_dump_is_imported_with_its_history_and_names_what_is_left_behind() {
         format!("\u{feff}{}", DUMP.replace('\n', "\r\n")),
     );
     assert_result(
-        import(&node, &[&dump, "--namespace", "test"]),
+        run_import(&node, &[&dump, "--namespace", "test"]),
         1,
         &["its own namespaces"],
     );
     assert_result(
-        import(&node, &[&dump]),
+        run_import(&node, &[&dump]),
         0,
         &[
             "Imported 2 configurations; 0 already existed",
@@ -107,12 +107,12 @@ fn a_dump_is_imported_with_its_history_and_names_what_is_left_behind() {
     );
 
     assert_result(
-        import(&node, &[&dump]),
+        run_import(&node, &[&dump]),
         1,
         &["already exist: prod/PAY/limits.yaml"],
     );
     assert_result(
-        import(&node, &[&dump, "--existing", "skip", "--skip-users"]),
+        run_import(&node, &[&dump, "--existing", "skip", "--skip-users"]),
         0,
         &[
             "Imported 0 configurations; 2 already",
@@ -210,12 +210,12 @@ fn a_zip_file_is_imported_completely_or_not_at_all() {
     );
 
     assert_result(
-        import(&node, &[&file]),
+        run_import(&node, &[&file]),
         1,
         &["public/g/c d: ", "--skip-invalid"],
     );
     assert_result(
-        import(&node, &[&file, "--skip-invalid"]),
+        run_import(&node, &[&file, "--skip-invalid"]),
         0,
         &["g/b.json: invalid json", "file .DS_Store", "public/g/c d: "],
     );
@@ -266,7 +266,7 @@ fn the_subdirectories_of_a_directory_are_groups() {
         "WEB",
     ];
     assert_result(
-        import(&node, &arguments),
+        run_import(&node, &arguments),
         1,
         &["logo.png: the content is not UTF-8"],
     );
@@ -278,7 +278,7 @@ fn the_subdirectories_of_a_directory_are_groups() {
         "file .git",
         "file PAY/old",
     ];
-    assert_result(import(&node, &arguments), 0, &left_behind);
+    assert_result(run_import(&node, &arguments), 0, &left_behind);
     assert_eq!(item_names(&node), ["dev/PAY/limits", "dev/WEB/gateway.yml"]);
 
     let about = &node.get("/config/v1/items/dev/PAY/limits")["live"]["about"];

@@ -67,7 +67,7 @@ fn serve_version_3(node: &Node) -> String {
     address
 }
 
-fn migrate(from: &str, to: &str, options: &[&str]) -> (i32, String) {
+fn run_migration(from: &str, to: &str, options: &[&str]) -> (i32, String) {
     let mut command = diwan();
     command.args(["migrate", "nacos", "--from", from, "--to", to]);
     let (code, out, err) = decode_output(command.args(options).output().unwrap());
@@ -252,7 +252,7 @@ fn configurations_are_copied_with_version_3_alone() {
     );
 
     for expected in ["Made 4 changes", "Made 0 changes"] {
-        let (code, output) = migrate(&from, &to, &[]);
+        let (code, output) = run_migration(&from, &to, &[]);
         assert!(code == 0 && output.contains(expected), "{output}");
     }
     let details: Value =
@@ -323,7 +323,7 @@ fn a_private_authority_is_trusted_and_a_dry_run_predicts_a_missing_permission() 
             "user root: left out",
         ),
     ] {
-        let result = migrate(from, &to, &[&logins, options].concat());
+        let result = run_migration(from, &to, &[&logins, options].concat());
         assert!(
             result.0 == code && result.1.contains(text),
             "{options:?}: {result:?}"

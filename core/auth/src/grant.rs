@@ -86,19 +86,21 @@ mod tests {
             Scope::Topic("shop"),
             Scope::Topic("shop-orders"),
             Scope::ConsumerGroup("shop"),
+            Scope::Topic("%DLQ%shop"),
             Scope::Users,
         ];
 
         // For each scope, `y` means that the grant covers it.
         for (namespace, group, expected) in [
-            ("*", "*", "y------"),
-            ("shop", "*", "y------"),
-            ("@jobs", "shop", "-y-----"),
-            ("@jobs", "sh*", "-------"),
-            ("@rules", "*", "--y----"),
-            ("@topics", "shop", "---y---"),
-            ("@topics", "shop*", "---yy--"),
-            ("@groups", "*", "-----y-"),
+            ("*", "*", "y-------"),
+            ("shop", "*", "y-------"),
+            ("@jobs", "shop", "-y------"),
+            ("@jobs", "sh*", "--------"),
+            ("@rules", "*", "--y-----"),
+            ("@topics", "shop", "---y----"),
+            ("@topics", "shop*", "---yy---"),
+            ("@topics", "*", "---yy---"),
+            ("@groups", "*", "-----yy-"),
         ] {
             let grant = Grant {
                 namespace: namespace.to_owned(),

@@ -89,7 +89,14 @@ impl<'a> Scope<'a> {
             Self::Items(items) => (items.namespace, items.group),
             Self::Jobs(app) => (JOBS_NAMESPACE, app),
             Self::Rules(app) => (RULES_NAMESPACE, app),
-            Self::Topic(topic) => (TOPICS_NAMESPACE, topic),
+            // The topics with a group's dead letters and retries belong to that group.
+            Self::Topic(topic) => match topic
+                .strip_prefix("%DLQ%")
+                .or(topic.strip_prefix("%RETRY%"))
+            {
+                Some(group) => (CONSUMER_GROUPS_NAMESPACE, group),
+                None => (TOPICS_NAMESPACE, topic),
+            },
             Self::ConsumerGroup(group) => (CONSUMER_GROUPS_NAMESPACE, group),
             Self::Users => return None,
         })

@@ -77,6 +77,25 @@ fn protection_and_proposals_survive_a_snapshot() {
 }
 
 #[test]
+fn a_restore_keeps_a_current_proposal_and_revives_no_outdated_one() {
+    let mut log = protected_log();
+    let [outdated, approved] = ["two", "three"].map(|content| {
+        log.apply(propose_command(publish_command(content)))
+            .unwrap()
+    });
+    log.apply(decide_command(approved, "bob", true)).unwrap();
+    let current = log.apply(propose_command(publish_command("four"))).unwrap();
+
+    log.apply(Command::Restored { wall_ms: 1_000_000 }).unwrap();
+    assert_eq!(
+        log.apply(decide_command(outdated, "bob", true)),
+        Err(Rejection::Outdated)
+    );
+    log.apply(decide_command(current, "bob", true)).unwrap();
+    assert_eq!(log.content_seen_by("").as_deref(), Some("four"));
+}
+
+#[test]
 fn a_version_detects_a_change_of_only_the_metadata() {
     let mut log = TestLog::new();
     log.version = Configs::version();

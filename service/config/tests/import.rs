@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Node};
 const HASH: &str = "$2a$10$EuWPZHzz32dJN7jexM34MOeYirDdFAZm2kuWj7VEOJhhZkDrxfvUu";
 
 /// Sends an import as a dry run and then for real, and checks that both have the same report.
-async fn import(node: &Node, route: &str, body: Value) -> Value {
+async fn send_import(node: &Node, route: &str, body: Value) -> Value {
     let revision = node.configuration.revision();
     let predicted = node
         .request_admin(&format!("POST import/{route}&dry_run=true"), body.clone())
@@ -24,7 +24,7 @@ async fn import(node: &Node, route: &str, body: Value) -> Value {
     response.1
 }
 
-fn statuses(outcomes: &Value) -> Vec<&str> {
+fn outcome_statuses(outcomes: &Value) -> Vec<&str> {
     let outcomes = outcomes.as_array().unwrap().iter();
     outcomes
         .map(|outcome| outcome["status"].as_str().unwrap())
@@ -55,9 +55,12 @@ async fn an_item_is_imported_with_its_history_and_survives_a_snapshot() {
         ],
     });
 
-    let report = import(&cluster.nodes[0], "items?overwrite=false", body.clone()).await;
-    assert_eq!(statuses(&report["namespaces"]), ["new", "invalid"]);
-    assert_eq!(statuses(&report["items"]), ["new", "new", "invalid"]);
+    let report = send_import(&cluster.nodes[0], "items?overwrite=false", body.clone()).await;
+    assert_eq!(outcome_statuses(&report["namespaces"]), ["new", "invalid"]);
+    assert_eq!(
+        outcome_statuses(&report["items"]),
+        ["new", "new", "invalid"]
+    );
     assert!(
         report["items"][0]["warning"]
             .to_string()
@@ -94,8 +97,8 @@ async fn an_item_is_imported_with_its_history_and_survives_a_snapshot() {
 
     // A second import changes nothing and omits nothing.
     let revision = node.configuration.revision();
-    let report = import(node, "items?overwrite=false", body).await;
-    assert_eq!(statuses(&report["items"])[0], "same");
+    let report = send_import(node, "items?overwrite=false", body).await;
+    assert_eq!(outcome_statuses(&report["items"])[0], "same");
     assert_eq!(report["items"][0]["omissions"], json!([]));
     assert_eq!(node.configuration.revision(), revision);
 }
@@ -112,8 +115,8 @@ async fn an_existing_item_is_replaced_only_on_request_and_keeps_its_history() {
 
     for (overwrite, expected) in [(false, "mine"), (true, "3")] {
         let body = json!({ "items": [item_with_history("3")] });
-        let report = import(node, &format!("items?overwrite={overwrite}"), body).await;
-        assert_eq!(statuses(&report["items"]), ["conflict"]);
+        let report = send_import(node, &format!("items?overwrite={overwrite}"), body).await;
+        assert_eq!(outcome_statuses(&report["items"]), ["conflict"]);
         assert!(
             report["items"][0]["omissions"]
                 .to_string()
@@ -148,7 +151,7 @@ async fn a_cluster_with_an_older_node_imports_only_plain_values() {
     assert_eq!(node.configuration.revision(), 0);
 
     let item = json!({ "group": "g", "data_id": "a", "live": { "content": "1" } });
-    let report = import(node, "items?overwrite=false", json!({ "items": [item] })).await;
+    let report = send_import(node, "items?overwrite=false", json!({ "items": [item] })).await;
     assert_eq!(report["items"][0]["written"], true);
 }
 
@@ -164,7 +167,7 @@ async fn an_import_neither_changes_nor_widens_existing_users() {
         "users": [user("ann", false), user("root", true)],
         "roles": [role("dev", &["ann"], "dev:*:*"), role("test", &["ann"], "test:*:*")],
     });
-    import(node, "accounts?overwrite=true", first).await;
+    send_import(node, "accounts?overwrite=true", first).await;
     let before = node.configuration.user_store().users();
     assert!(before.get("root").unwrap().is_admin);
 
@@ -177,8 +180,11 @@ async fn an_import_neither_changes_nor_widens_existing_users() {
             role("odd", &["bob"], "(a|b):*:*"),
         ],
     });
-    let report = import(node, "accounts?overwrite=true", second).await;
-    assert_eq!(statuses(&report["users"]), ["conflict", "new", "invalid"]);
+    let report = send_import(node, "accounts?overwrite=true", second).await;
+    assert_eq!(
+        outcome_statuses(&report["users"]),
+        ["conflict", "new", "invalid"]
+    );
     let omission_counts = [0, 1, 2, 3].map(|index| {
         report["roles"][index]["omissions"]
             .as_array()

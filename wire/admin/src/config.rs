@@ -113,9 +113,9 @@ pub struct ConfigItemList {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PublishRequest {
     pub content: String,
-    /// The format of the content, such as `yaml`.
-    #[serde(default, rename = "type")]
-    pub kind: String,
+    /// The format of the content, such as `yaml`. If omitted, the item keeps its format.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
     /// Comma-separated tags. If omitted, the item keeps its tags.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tags: Option<String>,
@@ -125,9 +125,10 @@ pub struct PublishRequest {
     /// If omitted, the item keeps its application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub application: Option<String>,
-    /// The key with which a Nacos client has encrypted the content.
-    #[serde(default)]
-    pub encrypted_data_key: String,
+    /// The key with which a Nacos client has encrypted the content. If omitted, unchanged content
+    /// keeps its key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encrypted_data_key: Option<String>,
     #[serde(default)]
     pub author: String,
     /// Publishes only if the current content has this MD5.

@@ -121,6 +121,8 @@ pub struct TransferReport {
     pub written: usize,
     /// The number of items that were proposed instead.
     pub proposed: usize,
+    /// Whether the namespace is protected, so that the items can only be proposed.
+    pub needs_approval: bool,
     /// Whether an invalid entry, or a conflict under the policy `abort`, stops the transfer.
     pub aborted: bool,
     /// The files of the archive that are not configurations.

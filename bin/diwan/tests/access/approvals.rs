@@ -42,6 +42,10 @@ async fn no_route_or_protocol_changes_a_protected_namespace() {
             json!({ "content": "c" }),
         ),
         (format!("DELETE {ITEM}"), json!({})),
+        (
+            "PUT /config/v1/items/PROD/g/d".to_owned(),
+            json!({ "content": "c" }),
+        ),
         (format!("POST {ITEM}/rollback"), json!({})),
         (
             format!("POST {ITEM}/rollout"),
@@ -123,6 +127,12 @@ fn a_second_user_reviews_and_approves_a_proposal() {
 
     let put = format!("put prod/g/d {}", file.display());
     run("ann", &put, false, "--propose");
+    run(
+        "admin",
+        "clone dev/g/d --to prod --existing overwrite --dry-run",
+        false,
+        "--propose",
+    );
     let publish = propose(&put);
     let promote = propose("rollout prod/g/d --all");
     assert_eq!(live()["content"], "second\n");

@@ -196,3 +196,26 @@ fn a_change_of_a_user_keeps_the_unnamed_role_and_rejects_an_outdated_version() {
         assert_eq!(node.server.http(&request, r#"{"role":"viewer"}"#).0, status);
     }
 }
+
+#[tokio::test]
+async fn a_grant_on_one_application_cannot_override_a_cluster_rule_in_a_configuration() {
+    let root = tempfile::tempdir().unwrap();
+    let (node, console, developer) = start_with_two_teams(root.path()).await;
+    let rules = |count: u32| {
+        let cluster = json!({ "flowId": 101, "thresholdType": 1 });
+        json!([{ "resource": "pay", "count": count, "clusterMode": true, "clusterConfig": cluster }])
+    };
+
+    node.publish(
+        "public/SENTINEL_GROUP/theirs-flow-rules",
+        &rules(1_000).to_string(),
+    );
+    let read_status = || node.server.get("/quota/v1/status").to_string();
+    diwan_testkit::eventually_value(read_status, |status| status.contains("theirs-flow-rules"));
+
+    let body = json!({ "flow": rules(0) }).to_string();
+    let response = console
+        .send("PUT /quota/v1/rules/ours", &developer, body)
+        .await;
+    assert_eq!(response.json()["reason"], "flow_id_in_use", "{response:?}");
+}

@@ -140,3 +140,39 @@ fn a_partial_change_keeps_the_other_fields() {
         stored["repeat_ms"] == 60_000 && stored["selector"] == selector
     });
 }
+
+#[test]
+fn a_publish_keeps_its_type_and_the_key_of_unchanged_content() {
+    let node = &Fixture::start();
+    let item = "/config/v1/items/dev/g/secret";
+
+    for (body, expected) in [
+        (
+            json!({ "content": "a", "type": "yaml", "encrypted_data_key": "K" }),
+            ["yaml", "K"],
+        ),
+        (json!({ "content": "a", "tags": "t" }), ["yaml", "K"]),
+        // Invalid content without a type was always accepted.
+        (json!({ "content": "a: [" }), ["yaml", ""]),
+        (json!({ "content": "b", "type": "" }), ["", ""]),
+    ] {
+        node.send_ok(&format!("PUT {item}"), body);
+        let about = &node.get(item)["live"]["about"];
+        assert_eq!([&about["type"], &about["encrypted_data_key"]], expected);
+    }
+}
+
+#[test]
+fn a_job_that_was_created_again_is_not_the_expected_one() {
+    let node = &Fixture::start();
+    let job = json!({ "app": "shop", "handler": "h" });
+    let put = "PUT /job/v1/jobs/daily";
+
+    let first_id = node.send_ok(put, job.clone())["id"].clone();
+    node.send_ok("DELETE /job/v1/jobs/daily", Value::Null);
+    let second_id = node.send_ok(put, job.clone())["id"].clone();
+
+    let put_if = |id| format!("{put}?expected_version=1&expected_id={id}");
+    node.assert_fails(&put_if(first_id), job.clone(), 409, "edit_conflict");
+    node.send_ok(&put_if(second_id), job);
+}

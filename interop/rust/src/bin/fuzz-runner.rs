@@ -100,7 +100,7 @@ enum CorpusKind {
     Backups,
 }
 
-const TARGETS: [FuzzTarget; 40] = [
+const TARGETS: [FuzzTarget; 41] = [
     FuzzTarget {
         name: "sharding",
         run: diwan_proxy_sharding::fuzz::fuzz_all,

@@ -14,7 +14,8 @@ type Values<'a> = BTreeMap<&'a str, String>;
 pub(super) fn describe_request(method: &str, request: &str) -> Option<AuditAction> {
     let (target, query) = request.split_once('?').unwrap_or((request, ""));
     let parameters = query.split('&').filter_map(|pair| pair.split_once('='));
-    let parameters = Values::from_iter(parameters.map(|(name, value)| (name, decode(value))));
+    let parameters =
+        Values::from_iter(parameters.map(|(name, value)| (name, percent_decode(value))));
 
     TABLE.lines().find_map(|row| {
         let mut cells = row.split(" | ");
@@ -26,9 +27,16 @@ pub(super) fn describe_request(method: &str, request: &str) -> Option<AuditActio
         let mut values = match_request(pattern, target, &parameters)?;
         add_nacos_names(&mut values);
 
-        // A proposed change has not been made.
-        let is_proposal = parameters.get("propose").is_some_and(|flag| flag == "true");
-        let [en_prefix, zh_prefix] = if is_proposal {
+        // Other routes ignore these parameters, and do make their change.
+        let is_set = |name| parameters.get(name).is_some_and(|flag| flag == "true");
+        let admin_path = pattern.strip_prefix("/config/v1/").unwrap_or_default();
+        let is_transfer = admin_path.contains("import") || admin_path.ends_with("/clone");
+        let can_be_proposed =
+            admin_path.starts_with("items/") || admin_path.starts_with("namespaces/");
+
+        let [en_prefix, zh_prefix] = if is_transfer && is_set("dry_run") {
+            ["Dry run: ", "试运行："]
+        } else if can_be_proposed && is_set("propose") {
             ["Request approval: ", "申请审批："]
         } else {
             ["", ""]
@@ -40,7 +48,7 @@ pub(super) fn describe_request(method: &str, request: &str) -> Option<AuditActio
     })
 }
 
-fn decode(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
@@ -70,9 +78,9 @@ fn match_request<'a>(
         match placeholder.and_then(|name| name.strip_suffix('}')) {
             Some("rest") => {
                 let rest = Vec::from_iter(parts.by_ref()).join(&separator.to_string());
-                values.insert("rest", decode(&rest));
+                values.insert("rest", percent_decode(&rest));
             }
-            Some(name) => drop(values.insert(name, decode(parts.next()?))),
+            Some(name) => drop(values.insert(name, percent_decode(parts.next()?))),
             None if parts.next()? == expected => {}
             None => return None,
         }
@@ -157,6 +165,16 @@ mod tests {
             ),
             ("RocketMQ", "set topics a, b", Some("Save the topics a, b")),
             ("PUT", "/job/v1/jobs/{name}", Some("Save the job {name}")),
+            (
+                "PUT",
+                "/job/v1/jobs/a?propose=true&dry_run=true",
+                Some("Save the job a"),
+            ),
+            (
+                "POST",
+                "/config/v1/namespaces/dev/clone?dry_run=true",
+                Some("Dry run: Copy configurations into dev"),
+            ),
             ("PUT", "/job/v1/jobs/a/b", None),
         ] {
             let action = describe_request(method, request);

@@ -396,25 +396,36 @@ async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<P
     let request: PublishRequest = call.json()?;
     let audience = request.audience.map(parse_audience).transpose()?;
 
-    let publish = Publish {
+    let mut publish = Publish {
         key,
         kept: KeptMetadata {
             tags: request.tags.is_none(),
             description: request.description.is_none(),
             application: request.application.is_none(),
+            kind: request.kind.is_none(),
+            encrypted_data_key: request.encrypted_data_key.is_none(),
         },
         about: About {
-            kind: request.kind,
+            kind: request.kind.unwrap_or_default(),
             tags: request.tags.unwrap_or_default(),
             description: request.description.unwrap_or_default(),
             application: request.application.unwrap_or_default(),
-            encrypted_data_key: request.encrypted_data_key,
+            encrypted_data_key: request.encrypted_data_key.unwrap_or_default(),
             author: resolve_author(&call, request.author)?,
         },
         expected_md5: request.expected_md5,
         gray: audience.map(|audience| (ROLLOUT_GRAY_NAME.to_owned(), audience)),
         content: request.content.into(),
     };
+
+    // The warning depends on the metadata that the release keeps.
+    let item = configuration.item(&call.extension::<Principal>()?.read(publish.key.clone())?);
+    let previous = item
+        .as_ref()
+        .and_then(|item| item.metadata_source(&publish));
+    publish
+        .kept
+        .copy_fields(previous, &publish.content, &mut publish.about);
 
     let command = Command::Publish(publish.clone());
     let Json(Revision { revision }) = configuration.apply_for_caller(&call, command).await?;

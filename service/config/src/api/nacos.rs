@@ -154,8 +154,8 @@ pub(super) fn release_metadata<'a>(
     };
     let kept = KeptMetadata {
         tags: tags.is_none(),
-        description: false,
         application: parameter("appName").is_none(),
+        ..KeptMetadata::default()
     };
     (about, kept)
 }

@@ -199,13 +199,16 @@ impl Configuration {
             Command::Publish(publish) => {
                 let item = self.store.0.state().lock().item(&publish.key).cloned();
                 let previous = item.as_ref().and_then(|item| item.metadata_source(publish));
-                publish.kept.copy_fields(previous, &mut publish.about);
+                publish
+                    .kept
+                    .copy_fields(previous, &publish.content, &mut publish.about);
 
                 // An imported value can be invalid, and its metadata must still be editable.
                 let is_stored = previous.is_some_and(|release| {
                     release.about.kind == publish.about.kind && release.content == publish.content
                 });
-                let format_check = if is_stored {
+                // A request without a type was never checked, so it gets only a warning.
+                let format_check = if is_stored || publish.kept.kind {
                     FormatCheck::Skip
                 } else {
                     format_check

@@ -40,15 +40,26 @@ impl Problem {
 
 /// Checks the Unicode escapes of a properties file, which are its only possible error.
 pub(super) fn check_properties(content: &str) -> Result<(), Problem> {
-    let mut bytes = content.bytes().enumerate();
-    while let Some((offset, _)) = bytes.find(|(_, byte)| *byte == b'\\') {
-        if bytes.next().is_some_and(|(_, byte)| byte == b'u') {
-            let digits = bytes.by_ref().take(4);
-            if digits.filter(|(_, byte)| byte.is_ascii_hexdigit()).count() < 4 {
-                let reason = r"\u needs four hexadecimal digits; write a backslash as \\";
-                return Err(Problem::at_offset(content, offset, reason));
+    let mut line_offset = 0;
+    let mut is_continuation = false;
+
+    for line in content.split_inclusive('\n') {
+        let is_comment = !is_continuation && line.trim_start().starts_with(['#', '!']);
+        let mut bytes = line.bytes().enumerate().filter(|_| !is_comment);
+        is_continuation = false;
+
+        while let Some((offset, _)) = bytes.find(|(_, byte)| *byte == b'\\') {
+            let escaped = bytes.next().map(|(_, byte)| byte);
+            is_continuation = matches!(escaped, Some(b'\r' | b'\n'));
+            if escaped == Some(b'u') {
+                let digits = bytes.by_ref().take(4);
+                if digits.filter(|(_, byte)| byte.is_ascii_hexdigit()).count() < 4 {
+                    let reason = r"\u needs four hexadecimal digits; write a backslash as \\";
+                    return Err(Problem::at_offset(content, line_offset + offset, reason));
+                }
             }
         }
+        line_offset += line.len();
     }
     Ok(())
 }
@@ -488,6 +499,7 @@ mod tests {
             (r"a=C:\users", Some(5)),
             (r"a=\u12", Some(3)),
             (r"a=C:\\users", None),
+            ("a=1\n # C:\\users", None),
             ("a=\\u00e4\na=2\\", None),
         ] {
             let found = check_properties(content)

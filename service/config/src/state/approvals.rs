@@ -91,13 +91,20 @@ impl Proposal {
 }
 
 impl Approvals {
+    /// Returns whether a namespace is protected. That includes its other spellings, because
+    /// Apollo's clients ignore the case of letters.
+    pub fn protects(&self, namespace: &str) -> bool {
+        let mut protected = self.protected.iter();
+        protected.any(|protected| protected.eq_ignore_ascii_case(namespace))
+    }
+
     /// Fails if `command` would change a protected namespace without an approval.
     ///
     /// # Errors
     /// [`Rejection::Protected`].
     pub fn check_direct_change(&self, command: &Command) -> Result<(), Rejection> {
         match command.changed_key() {
-            Some(key) if self.protected.contains(&key.namespace) => {
+            Some(key) if self.protects(&key.namespace) => {
                 Err(Rejection::Protected(key.namespace_id().to_owned()))
             }
             _ => Ok(()),
@@ -133,10 +140,31 @@ impl Configs {
         if is_protected {
             protected.insert(namespace);
         } else {
-            protected.remove(&namespace);
+            protected.retain(|protected| !protected.eq_ignore_ascii_case(&namespace));
         }
 
         self.revision += 1;
+        self.revision
+    }
+
+    /// Gives every configuration a new revision above `revision_min`. Its proposals stay valid.
+    pub(super) fn renumber_items(&mut self, revision_min: u64) -> u64 {
+        let proposals = Arc::make_mut(&mut self.approvals).proposals.values_mut();
+        let current = proposals.filter(|proposal| {
+            let item = self.items.get(&proposal.key);
+            item.is_some_and(|item| !proposal.is_outdated(Some(item)))
+        });
+        let current = Vec::from_iter(current);
+
+        self.revision = self.revision.max(revision_min);
+        for item in Arc::make_mut(&mut self.items).values_mut() {
+            self.revision += 1;
+            Arc::make_mut(item).revision = self.revision;
+        }
+
+        for proposal in current {
+            Arc::make_mut(proposal).base_revision = self.items[&proposal.key].revision;
+        }
         self.revision
     }
 

@@ -254,12 +254,7 @@ impl Configs {
                 // Apollo clients refetch only when they see a revision higher than their own. The
                 // wall time in milliseconds exceeds every revision issued before the restore,
                 // because no cluster has averaged one change per millisecond.
-                self.revision = self.revision.max(wall_ms);
-                for item in Arc::make_mut(&mut self.items).values_mut() {
-                    self.revision += 1;
-                    Arc::make_mut(item).revision = self.revision;
-                }
-                Ok(self.revision)
+                Ok(self.renumber_items(wall_ms))
             }
         }
     }
@@ -276,7 +271,9 @@ impl Configs {
         if context.version >= IMPORTS_SINCE {
             let item = self.items.get(&publish.key);
             let previous = item.and_then(|item| item.metadata_source(&publish));
-            publish.kept.copy_fields(previous, &mut publish.about);
+            publish
+                .kept
+                .copy_fields(previous, &publish.content, &mut publish.about);
         }
 
         let Publish {

@@ -31,6 +31,9 @@ pub struct KeptMetadata {
     pub tags: bool,
     pub description: bool,
     pub application: bool,
+    pub kind: bool,
+    /// The key is kept only for the content that it has encrypted.
+    pub encrypted_data_key: bool,
 }
 
 impl KeptMetadata {
@@ -38,12 +41,20 @@ impl KeptMetadata {
         *self == Self::default()
     }
 
-    /// Copies the kept fields of `previous` to `about`. They are empty if there is no release.
-    pub(crate) fn copy_fields(self, previous: Option<&Release>, about: &mut About) {
+    /// Copies the kept fields of `previous` to `about`, which describes `content`. They are empty
+    /// if there is no release.
+    pub(crate) fn copy_fields(self, previous: Option<&Release>, content: &str, about: &mut About) {
+        let has_same_content = previous.is_some_and(|release| *release.content == *content);
         let none = About::default();
         let previous = previous.map_or(&none, |release| &release.about);
 
         for (is_kept, value, field) in [
+            (self.kind, &previous.kind, &mut about.kind),
+            (
+                self.encrypted_data_key && has_same_content,
+                &previous.encrypted_data_key,
+                &mut about.encrypted_data_key,
+            ),
             (self.tags, &previous.tags, &mut about.tags),
             (
                 self.description,

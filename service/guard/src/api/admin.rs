@@ -267,7 +267,13 @@ async fn put_rules(quota: Quota, call: ApiRequest) -> Reply<WrittenRules> {
         let _ = quota.host.read_barrier(SUBMIT_TIMEOUT).await;
         changes.push((
             kind,
-            quota.validate_cluster_rules(namespace, kind, rules, &mut warnings)?,
+            quota.validate_cluster_rules(
+                call.extension()?,
+                namespace,
+                kind,
+                rules,
+                &mut warnings,
+            )?,
         ));
     }
     if let Some(local) = &request.local {

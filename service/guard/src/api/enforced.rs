@@ -184,6 +184,19 @@ async fn rules_to_take_over(
     }
 }
 
+/// Returns whether two rules have the same fields with the same values, such as 5 and 5.0.
+fn is_same_rule(rule: &Value, other: &Value) -> bool {
+    let (Value::Object(fields), Value::Object(other_fields)) = (rule, other) else {
+        return rule == other;
+    };
+
+    fields.len() == other_fields.len()
+        && fields.iter().all(|(name, value)| {
+            let other_value = &other[name];
+            value == other_value || value.is_number() && value.as_f64() == other_value.as_f64()
+        })
+}
+
 /// Returns the stored local rules with `added`, and with the instances' rules of each kind that the
 /// node starts to manage.
 async fn with_added_rules(
@@ -207,7 +220,7 @@ async fn with_added_rules(
 
         // A repeated request adds nothing.
         for rule in rules {
-            if !list.contains(rule) {
+            if !list.iter().any(|listed| is_same_rule(listed, rule)) {
                 list.push(rule.clone());
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use diwan_core_auth::{Principal, Scope};
 use diwan_wire_admin::{ApiError, ErrorCode, Reason};
 use diwan_wire_sentinel::rules::{
     duplicate_flow_ids, find_rule_errors, unknown_fields, without_dashboard_fields,
@@ -15,8 +16,10 @@ use crate::state::{ClusterRule, RuleText, StoredRuleKind};
 impl Quota {
     /// Validates a namespace's new list of cluster rules, and returns it in its stored form.
     /// Appends a warning for each unknown field and for each rule of the store that it overrides.
+    /// Such a rule may belong to another application, so a grant on one application cannot do that.
     pub(super) fn validate_cluster_rules(
         &self,
+        caller: &Principal,
         namespace: &str,
         kind: StoredRuleKind,
         list: &[Json],
@@ -54,9 +57,14 @@ impl Quota {
             let overridden = entry.rules.iter().map(|(rule, _)| rule);
             let overridden =
                 overridden.filter(|rule| rule.kind == kind && flow_ids.contains(&rule.flow_id));
-            warnings.extend(overridden.map(|ClusterRule { flow_id, .. }| {
-                format!("flowId {flow_id} overrides a rule in the configuration {data_id}")
-            }));
+            for ClusterRule { flow_id, .. } in overridden {
+                if caller.write(Scope::Rules("*")).is_err() {
+                    return Err(flow_id_in_use_error(*flow_id, kind, &entry.application));
+                }
+                warnings.push(format!(
+                    "flowId {flow_id} overrides a rule in the configuration {data_id}"
+                ));
+            }
         }
 
         Ok(list.iter().map(RuleText::from).collect())
@@ -84,15 +92,20 @@ impl Quota {
         });
 
         conflict.map_or(Ok(()), |(owner, flow_id)| {
-            let message = format!(
-                "flowId {flow_id} belongs to a {} rule of namespace {owner}: choose an ID that no \
-                 other application uses",
-                kind.name()
-            );
-            Err(ApiError::new(ErrorCode::Conflict, message).with_reason(
-                Reason::FlowIdInUse,
-                &[("flow_id", &flow_id), ("owner", &owner)],
-            ))
+            Err(flow_id_in_use_error(flow_id, kind, &owner))
         })
     }
+}
+
+/// Creates the error for a flow ID that a rule of the namespace `owner` already has.
+fn flow_id_in_use_error(flow_id: i64, kind: StoredRuleKind, owner: &str) -> ApiError {
+    let message = format!(
+        "flowId {flow_id} belongs to a {} rule of namespace {owner}: choose an ID that no other \
+         application uses",
+        kind.name()
+    );
+    ApiError::new(ErrorCode::Conflict, message).with_reason(
+        Reason::FlowIdInUse,
+        &[("flow_id", &flow_id), ("owner", &owner)],
+    )
 }

@@ -489,6 +489,9 @@ pub struct JobQuery {
 pub struct PutJobQuery {
     /// Stores the job only if it has this version. 0 requires that it does not exist.
     pub expected_version: Option<u32>,
+    /// Stores the job only if it has this ID. A job that is deleted and created again has a new ID,
+    /// but its version starts at 1 again.
+    pub expected_id: Option<i32>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

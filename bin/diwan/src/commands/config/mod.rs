@@ -144,7 +144,7 @@ struct Put {
     name: Name,
     /// File with the content; `-` is standard input
     file: PathBuf,
-    /// Format of the content, such as yaml; the default is the extension of the data ID
+    /// Format of the content, such as yaml; the default is the extension of the data ID, or the current format
     #[arg(long)]
     r#type: Option<String>,
     /// Description of this release; the default is the current one
@@ -332,8 +332,7 @@ impl Put {
                 .print(format_listeners);
         }
 
-        let [_, namespace, _, data_id] = path(&name);
-        let extension = data_id.rsplit_once('.').map_or("text", |(_, last)| last);
+        let [_, namespace, ..] = path(&name);
         let verb = if audience.is_some() {
             "Published a gray release of"
         } else {
@@ -343,13 +342,11 @@ impl Put {
             audience,
             // Clients must receive the bytes of the file, even a byte order mark.
             content: read_exact_text(&self.file)?,
-            kind: self
-                .r#type
-                .unwrap_or_else(|| extension.to_ascii_lowercase()),
+            kind: Some(self.r#type.map_or_else(|| default_format(api, &name), Ok)?),
             tags: self.tags,
             description: self.description,
             application: self.application,
-            encrypted_data_key: String::new(),
+            encrypted_data_key: None,
             author: current_author(),
             expected_md5: self.expect,
         };
@@ -387,6 +384,22 @@ impl Put {
         }
         Ok(())
     }
+}
+
+/// Returns the format that a data ID's extension names, or else the configuration's current one.
+fn default_format(api: Api<'_>, name: &str) -> Result<String> {
+    const FORMATS: [&str; 7] = ["html", "json", "properties", "toml", "xml", "yaml", "yml"];
+
+    let [.., data_id] = path(name);
+    let extension = data_id.rsplit_once('.').map_or("text", |(_, last)| last);
+    let extension = extension.to_ascii_lowercase();
+    if FORMATS.contains(&&*extension) {
+        return Ok(extension);
+    }
+
+    let item = api.get(&path(name)).fetch_if_exists::<ConfigItem>()?;
+    let current = item.and_then(|item| Some(item.live?.about.kind));
+    Ok(current.filter(|kind| !kind.is_empty()).unwrap_or(extension))
 }
 
 fn current_author() -> String {

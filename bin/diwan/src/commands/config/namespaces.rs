@@ -127,6 +127,9 @@ impl CloneArguments {
             .json(&CloneItems { items })
             .print_and_return(|report| format_clone_report(report, &self.to))?;
 
+        if self.dry_run && report.needs_approval && !propose.propose {
+            return Err(format!("namespace {} is protected: add --propose", self.to).into());
+        }
         if report.aborted {
             return Err(
                 "the copy was aborted; for conflicts, use --existing skip or --existing overwrite"

@@ -99,6 +99,15 @@ fn format_differences(proposal: Proposal) -> String {
         let after = difference.after.unwrap_or_default();
         text += &line_diff(&format_metadata(&before), &format_metadata(&after));
         text += &line_diff(&before.content, &after.content);
+
+        // The comparison of lines ignores their ends.
+        let line_ends = |content: &str| (content.contains('\r'), content.ends_with('\n'));
+        let has_same_lines = before.content.lines().eq(after.content.lines());
+        if has_same_lines && before.content != after.content
+            || verb == "Changes" && line_ends(&before.content) != line_ends(&after.content)
+        {
+            text += "The line ends differ.\n";
+        }
     }
     text
 }

@@ -40,6 +40,19 @@ struct Objects {
 impl GrantSelection {
     /// Gives the selected grants, or replaces them.
     pub(super) fn grant(&self, api: Api<'_>, write: bool) -> Result {
+        let Objects {
+            namespace,
+            application,
+            ..
+        } = &self.objects;
+        let mut names = namespace
+            .iter()
+            .chain(application)
+            .flat_map(|name| name.split('/'));
+        if let Some(name) = names.find(|name| name.contains('*') && *name != "*") {
+            return Err(format!("{name} matches nothing: use a whole name, or `*` alone").into());
+        }
+
         let access = if write { "read and write" } else { "read" };
         for path @ [_, name, _, namespace, group] in self.grant_paths() {
             let line = format!("Granted {name} {access} access to {namespace}/{group}.");

@@ -4,13 +4,14 @@
 //! the same decisions as the real request.
 
 use axum::Json;
-use diwan_core_auth::Principal;
+use diwan_core_auth::{Principal, Role};
 use diwan_wire_admin::ApiError;
 use diwan_wire_admin::config::{
     ConfigImport, ConfigImportQuery, ConfigImportReport, ImportOutcome, ImportedItem,
     ImportedNamespace, ImportedRelease,
 };
 use diwan_wire_admin::namespaces::TransferStatus;
+use diwan_wire_admin::proposals::ProposeQuery;
 use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use super::parse_audience;
@@ -86,10 +87,10 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Returns a release's metadata. The author is the caller, unless the release has one.
+    /// Returns a release's metadata. The author is the caller, unless an operator names one.
     fn metadata(&self, release: &ImportedRelease) -> About {
         let mut about = About::from(release.about.clone());
-        if about.author.is_empty() {
+        if about.author.is_empty() || self.caller.require(Role::Operator).is_err() {
             self.caller
                 .name()
                 .unwrap_or_default()
@@ -112,6 +113,7 @@ impl Planner<'_> {
                 tags: release.about.tags.is_empty(),
                 description: release.about.description.is_empty(),
                 application: release.about.application.is_empty(),
+                ..KeptMetadata::default()
             },
             // The log checks that no value exists, because another client may publish meanwhile.
             expected_md5: (!self.overwrite).then(String::new),
@@ -149,7 +151,7 @@ impl Planner<'_> {
         let key = Key::new(&item.namespace, &item.group, &item.data_id)?;
         let stored = self.configuration.item(&self.caller.read(key.clone())?);
         let mut plan = Plan::default();
-        plan.outcome.status = compare(&item, stored.as_deref());
+        plan.outcome.status = compare_with_stored(&item, stored.as_deref());
 
         let current = item
             .live
@@ -206,7 +208,7 @@ impl Planner<'_> {
     }
 }
 
-fn compare(item: &ImportedItem, stored: Option<&Item>) -> TransferStatus {
+fn compare_with_stored(item: &ImportedItem, stored: Option<&Item>) -> TransferStatus {
     let has_values = item.live.is_some() || !item.grays.is_empty();
     let Some(stored) = stored.filter(|stored| has_values && stored.version() != 0) else {
         return TransferStatus::New;
@@ -251,7 +253,7 @@ fn plan_or_invalid(result: Result<Plan, ApiError>) -> Plan {
 }
 
 /// Commits the plans, and corrects the outcomes of those that a concurrent change has defeated.
-async fn execute(configuration: &Configuration, plans: &mut [Plan]) -> Result<(), ApiError> {
+async fn commit_plans(configuration: &Configuration, plans: &mut [Plan]) -> Result<(), ApiError> {
     let commands = plans.iter_mut().enumerate();
     let commands = commands.filter_map(|(index, plan)| Some((index, plan.command.take()?)));
     let (indexes, commands): (Vec<_>, _) = commands.unzip();
@@ -297,6 +299,13 @@ pub(super) async fn import_configs(
     call: ApiRequest,
 ) -> Reply<ConfigImportReport> {
     let ConfigImportQuery { overwrite, dry_run } = call.query()?;
+    if call.query::<ProposeQuery>()?.propose {
+        return Err(ApiError::invalid_field(
+            "propose",
+            "does not apply to this import",
+        ));
+    }
+
     let ConfigImport { namespaces, items } = call.json()?;
     if !configuration.is_ready().await {
         return Err(ApiError::unavailable(UnconfirmedRead));
@@ -322,7 +331,7 @@ pub(super) async fn import_configs(
         configuration.require_import_support().await?;
     }
     if !dry_run {
-        execute(&configuration, &mut plans).await?;
+        commit_plans(&configuration, &mut plans).await?;
     }
 
     let mut outcomes = plans.into_iter().map(|plan| plan.outcome);

@@ -22,7 +22,7 @@ use crate::api::users::validate_name;
 use crate::api::{Configuration, FormatCheck, UnconfirmedRead};
 use crate::state::{Command, CommandResult};
 
-fn omitted(status: TransferStatus, reason: impl ToString) -> ImportOutcome {
+fn omitted_outcome(status: TransferStatus, reason: impl ToString) -> ImportOutcome {
     ImportOutcome {
         status,
         omissions: vec![reason.to_string()],
@@ -31,7 +31,7 @@ fn omitted(status: TransferStatus, reason: impl ToString) -> ImportOutcome {
 }
 
 fn existing_user_outcome() -> ImportOutcome {
-    omitted(
+    omitted_outcome(
         TransferStatus::Conflict,
         "the user exists, and keeps the present password and permissions",
     )
@@ -39,7 +39,7 @@ fn existing_user_outcome() -> ImportOutcome {
 
 fn plan_user(stored: &Users, user: &ImportedUser) -> ImportOutcome {
     if let Err(error) = validate_name(&user.name) {
-        return omitted(TransferStatus::Invalid, error);
+        return omitted_outcome(TransferStatus::Invalid, error);
     }
 
     match stored.get(&user.name) {
@@ -53,7 +53,7 @@ fn plan_user(stored: &Users, user: &ImportedUser) -> ImportOutcome {
             }
         }
         Some(_) => existing_user_outcome(),
-        None if !is_bcrypt_hash(&user.password_hash) => omitted(
+        None if !is_bcrypt_hash(&user.password_hash) => omitted_outcome(
             TransferStatus::Invalid,
             "the password is not a bcrypt hash with a cost of at most 14",
         ),
@@ -73,7 +73,7 @@ fn plan_role(
     changes: &mut Vec<UserChange>,
 ) -> ImportOutcome {
     if let Err(error) = validate_name(&role.name) {
-        return omitted(TransferStatus::Invalid, error);
+        return omitted_outcome(TransferStatus::Invalid, error);
     }
 
     let mut outcome = ImportOutcome::default();
@@ -97,7 +97,7 @@ fn plan_role(
     let existing = stored.named_roles().get(&role.name);
     if existing.is_some_and(|existing| existing.permissions != permissions) {
         let reason = "a role with this name has other permissions, so it gets no new members";
-        return omitted(TransferStatus::Conflict, reason);
+        return omitted_outcome(TransferStatus::Conflict, reason);
     }
 
     let mut has_new_members = false;

@@ -25,13 +25,16 @@ pub(super) async fn list_namespaces(
 ) -> Reply<NamespaceList> {
     let caller = call.extension::<Principal>()?;
     let query = call.list_query()?;
-    let protected = &configuration.approvals().protected;
+    let approvals = configuration.approvals();
     let mut namespaces = configuration.namespaces(caller);
 
     // The descriptions are stored in `public`. A user sees those of the user's own namespaces, also
     // without the right to read `public`.
     let descriptions = configuration.namespace_descriptions();
-    let known_ids = descriptions.keys().chain(protected).map(String::as_str);
+    let known_ids = descriptions
+        .keys()
+        .chain(&approvals.protected)
+        .map(String::as_str);
     for id in known_ids.chain(caller.namespaces()) {
         namespaces.entry(id.to_owned()).or_default();
     }
@@ -41,7 +44,7 @@ pub(super) async fn list_namespaces(
     let namespaces = namespaces.into_iter().map(|(id, (_, configs))| {
         let (NamespaceDescription { name, description }, version) =
             descriptions.get(&id).cloned().unwrap_or_default();
-        let protected = protected.contains(&id);
+        let protected = approvals.protects(&id);
         let id = if id.is_empty() {
             "public".to_owned()
         } else {

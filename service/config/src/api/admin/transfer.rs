@@ -207,6 +207,8 @@ async fn publish_candidates(
     let namespace = writable_namespace(call)?;
     let TransferQuery { policy, dry_run } = call.query()?;
 
+    report.needs_approval = configuration.approvals().protects(&namespace);
+
     // Classify every candidate before the first write. Each publish keeps its index in the report.
     let mut publishes = Vec::new();
     let mut validated_keys = BTreeSet::new();

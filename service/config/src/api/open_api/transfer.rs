@@ -405,6 +405,9 @@ async fn publish_candidates(
                 ConflictPolicy::Skip => report.skip_data.push(conflict),
                 _ => report.fail_data.push(conflict),
             },
+            Err(error @ ChangeError::Refused(_)) if report.succ_count == 0 => {
+                return Err(error.into());
+            }
             Err(error) => {
                 let published_count = report.succ_count;
                 let message =

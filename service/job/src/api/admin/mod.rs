@@ -362,8 +362,15 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
         None => check_new_emails(&spec.alarm_emails, &[])?,
     }
 
+    let PutJobQuery {
+        expected_version,
+        expected_id,
+    } = call.query()?;
+    if expected_id.is_some_and(|id| stored_job.as_ref().is_none_or(|job| job.id != id)) {
+        return Err(ApiError::edit_conflict("job", name));
+    }
+
     // A caller with a grant may replace only the version whose application was checked above.
-    let PutJobQuery { expected_version } = call.query()?;
     let checked_version = stored_job.as_ref().map_or(0, |job| job.version);
     let is_limited = caller.write(ALL_JOBS).is_err();
     let expected_version = expected_version.or(is_limited.then_some(checked_version));
