@@ -54,6 +54,8 @@ test("rights are evaluated as on the node", () => {
     [withRight("@jobs", "shop"), scopes.jobs(""), false],
     [withRight("@jobs", "shop*"), scopes.jobs("shop-eu"), false],
     [withRight("@topics", "orders-*"), scopes.topic("orders-eu"), true],
+    [withRight("@topics", "*"), scopes.topic("%DLQ%billing"), false],
+    [withRight("@groups", "billing"), scopes.topic("%RETRY%billing"), true],
     [withRight("dev*", "*", "config/a*a"), config("dev2", "G", "aba"), true],
     [withRight("dev*", "*", "config/a*a"), config("dev2", "G", "a"), false],
     [withRight("dev", "*", "config/*"), scopes.service(), false],

@@ -26,7 +26,11 @@ export const scopes = {
   /** A workflow has the application "", which only `*` covers. */
   jobs: (app?: string): Scope => ({ kind: "jobs", name: app === "" ? "*" : app }),
   rules: (app?: string): Scope => ({ kind: "rules", name: app }),
-  topic: (name?: string): Scope => ({ kind: "topics", name }),
+  /** The topics with a consumer group's dead letters and retries belong to that group. */
+  topic(name?: string): Scope {
+    const group = name?.replace(/^%(DLQ|RETRY)%/, "");
+    return group === name ? { kind: "topics", name } : { kind: "groups", name: group };
+  },
   consumerGroup: (name?: string): Scope => ({ kind: "groups", name }),
 };
 
