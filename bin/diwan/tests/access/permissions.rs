@@ -259,7 +259,9 @@ impl Fixture {
         callers: &[&'static str],
         admitted: &BTreeSet<&str>,
     ) {
-        if *admitted != accepted_callers(&row.permission, callers) {
+        let mut expected = accepted_callers(&row.permission, callers);
+        expected.retain(|caller| callers.contains(caller));
+        if *admitted != expected {
             let Row {
                 port, permission, ..
             } = row;
@@ -272,6 +274,15 @@ impl Fixture {
     fn assert_no_mismatches(self) {
         assert!(self.mismatches.is_empty(), "{}", self.mismatches.join("\n"));
     }
+}
+
+/// Returns the callers that are tried on a port. Where a port has no jobs, rules and topics,
+/// `other-grantee` stands for all users with such grants.
+fn callers_of_port(port: &str) -> Vec<&'static str> {
+    let has_all_kinds = matches!(port, "console.listen" | "job.listen");
+    let mut callers = HTTP_CALLERS.to_vec();
+    callers.retain(|caller| has_all_kinds || !GRANTEES[3..].contains(caller));
+    callers
 }
 
 fn is_unrouted(response: &Response) -> bool {
@@ -361,6 +372,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
 
         // Send each listed method as every caller, and compare the admitted callers with the row.
         let client = fixture.node.connect(&row.port).await;
+        let callers = callers_of_port(&row.port);
         let mut path = String::new();
         for method in methods
             .iter()
@@ -368,7 +380,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
         {
             path = concrete_path(&fixture.create_object(pattern).await);
             let mut admitted = BTreeSet::new();
-            for caller in HTTP_CALLERS {
+            for &caller in &callers {
                 let response =
                     send_http(&client, method, &path, fixture.credentials(caller, &path)).await;
                 // Apollo reports a missing file without a body.
@@ -381,12 +393,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
                     && response.text().contains("service kept does not exist");
                 admitted.extend((!is_rejected(&response) && !is_hidden).then_some(caller));
             }
-            fixture.record_mismatch(
-                row,
-                &format!("{method} {pattern}"),
-                &HTTP_CALLERS,
-                &admitted,
-            );
+            fixture.record_mismatch(row, &format!("{method} {pattern}"), &callers, &admitted);
         }
 
         // Methods that no row lists for this path must not be served, even to privileged callers.
