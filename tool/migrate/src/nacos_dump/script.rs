@@ -189,9 +189,10 @@ impl Script {
         let last_name = last_name.unwrap_or_default();
         let invalid = |reason: &str| DumpError::Invalid(chunk.line, reason.to_owned()).into();
 
-        // `DELIMITER $$` is followed by the routine, and `DELIMITER ;` ends a piece.
-        if statement.contains("delimiter") {
-            self.is_in_routine = !statement.ends_with("delimiter");
+        // One `DELIMITER` precedes the routines, and another follows them.
+        let delimiter_count = statement.split_whitespace().filter(|word| *word == "delimiter").count();
+        if delimiter_count > 0 {
+            self.is_in_routine ^= delimiter_count % 2 == 1;
         } else if tokens.accept_word(&["use"]) {
             let name = statement["use".len()..].trim().trim_matches(['`', '"']);
             name.clone_into(&mut self.current_database);

@@ -187,6 +187,7 @@ fn a_statement_that_would_lose_or_change_rows_names_its_line() {
 
     for (statement, reason) in [
         (format!("{row};"), "not a statement"),
+(format!("DELIMITER ;; END ;; DELIMITER ; {row};"), "not a statement"),
         (INSERT.replace("INSERT", "INSRT") + row + ";", "not a statement"),
         ("LOAD DATA INFILE 'a' INTO TABLE config_info;".to_owned(), "not a statement"),
         (format!("INSERT INTO other VALUES {long_row}\n{INSERT} {row};"), "no semicolon"),
@@ -206,6 +207,7 @@ fn routines_are_skipped_and_a_dropped_database_loses_its_rows() {
         "USE n; {INSERT} ('old','g','','1');\n\
          DROP DATABASE IF EXISTS `N`; CREATE DATABASE n; USE n;\n\
          DELIMITER $$\nCREATE PROCEDURE p() BEGIN DECLARE a INT; CALL q(); END$$\nDELIMITER ;\n\
+         delimiter ;;\nCREATE PROCEDURE r() BEGIN IF 1 THEN CALL q(); END IF; END ;;\ndelimiter ;\n\
          INSERT INTO other VALUES ('insert into x');\n{INSERT} ('new','g','','2');"
     );
     assert_eq!(live_contents(&dump), [("new".to_owned(), "2".to_owned())]);
