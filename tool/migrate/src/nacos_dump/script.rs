@@ -30,12 +30,33 @@ const MODIFIERS: [&str; 10] = [
 ];
 /// The first words of the other statements that a dump may contain. They add no row.
 const IGNORED_VERBS: [&str; 23] = [
-    "alter", "analyze", "begin", "change", "comment", "commit", "create", "deallocate", "drop",
-    "execute", "flush", "grant", "lock", "optimize", "prepare", "reset", "revoke", "select", "set",
-    "show", "start", "stop", "unlock",
+    "alter",
+    "analyze",
+    "begin",
+    "change",
+    "comment",
+    "commit",
+    "create",
+    "deallocate",
+    "drop",
+    "execute",
+    "flush",
+    "grant",
+    "lock",
+    "optimize",
+    "prepare",
+    "reset",
+    "revoke",
+    "select",
+    "set",
+    "show",
+    "start",
+    "stop",
+    "unlock",
 ];
 /// Settings with which a backslash in a string is not an escape.
-const LITERAL_BACKSLASH_SETTINGS: [&str; 2] = ["no_backslash_escapes", "standard_conforming_strings"];
+const LITERAL_BACKSLASH_SETTINGS: [&str; 2] =
+    ["no_backslash_escapes", "standard_conforming_strings"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {
@@ -185,22 +206,32 @@ impl Script {
         }
 
         let statement = text.trim().to_lowercase();
-        let last_name = statement.rsplit(['`', '"', ' ', '\n']).find(|name| !name.is_empty());
+        let last_name = statement
+            .rsplit(['`', '"', ' ', '\n'])
+            .find(|name| !name.is_empty());
         let last_name = last_name.unwrap_or_default();
         let invalid = |reason: &str| DumpError::Invalid(chunk.line, reason.to_owned()).into();
 
         // One `DELIMITER` precedes the routines, and another follows them.
-        let delimiter_count = statement.split_whitespace().filter(|word| *word == "delimiter").count();
+        let delimiter_count = statement
+            .split_whitespace()
+            .filter(|word| *word == "delimiter")
+            .count();
         if delimiter_count > 0 {
             self.is_in_routine ^= delimiter_count % 2 == 1;
         } else if tokens.accept_word(&["use"]) {
             let name = statement["use".len()..].trim().trim_matches(['`', '"']);
             name.clone_into(&mut self.current_database);
         } else if !self.is_in_routine && !tokens.clone().accept_word(&IGNORED_VERBS) {
-            return Err(invalid("this is not a statement of a MySQL dump; check the line before it too"));
+            return Err(invalid(
+                "this is not a statement of a MySQL dump; check the line before it too",
+            ));
         } else if tokens.accept_word(&["drop"]) && tokens.accept_word(&["database", "schema"]) {
             self.databases.remove(last_name);
-        } else if LITERAL_BACKSLASH_SETTINGS.iter().any(|setting| statement.contains(setting)) {
+        } else if LITERAL_BACKSLASH_SETTINGS
+            .iter()
+            .any(|setting| statement.contains(setting))
+        {
             return Err(invalid(
                 "strings without backslash escapes are not supported; load the file into MySQL \
                  and dump that",

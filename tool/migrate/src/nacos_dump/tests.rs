@@ -187,17 +187,41 @@ fn a_statement_that_would_lose_or_change_rows_names_its_line() {
 
     for (statement, reason) in [
         (format!("{row};"), "not a statement"),
-(format!("DELIMITER ;; END ;; DELIMITER ; {row};"), "not a statement"),
-        (INSERT.replace("INSERT", "INSRT") + row + ";", "not a statement"),
-        ("LOAD DATA INFILE 'a' INTO TABLE config_info;".to_owned(), "not a statement"),
-        (format!("INSERT INTO other VALUES {long_row}\n{INSERT} {row};"), "no semicolon"),
+        (
+            format!("DELIMITER ;; END ;; DELIMITER ; {row};"),
+            "not a statement",
+        ),
+        (
+            INSERT.replace("INSERT", "INSRT") + row + ";",
+            "not a statement",
+        ),
+        (
+            "LOAD DATA INFILE 'a' INTO TABLE config_info;".to_owned(),
+            "not a statement",
+        ),
+        (
+            format!("INSERT INTO other VALUES {long_row}\n{INSERT} {row};"),
+            "no semicolon",
+        ),
         (format!("DROP TABLE other\n{INSERT} {row};"), "no semicolon"),
-        ("SET sql_mode='NO_BACKSLASH_ESCAPES';".to_owned(), "backslash"),
-        ("SET standard_conforming_strings = on;".to_owned(), "backslash"),
-        ("DELETE FROM config_info WHERE data_id='A';".to_owned(), "letter case"),
+        (
+            "SET sql_mode='NO_BACKSLASH_ESCAPES';".to_owned(),
+            "backslash",
+        ),
+        (
+            "SET standard_conforming_strings = on;".to_owned(),
+            "backslash",
+        ),
+        (
+            "DELETE FROM config_info WHERE data_id='A';".to_owned(),
+            "letter case",
+        ),
     ] {
         let error = error_of(format!("{INSERT} ('a','g','','1');\n{statement}").as_bytes());
-        assert!(error.contains("line 2") && error.contains(reason), "{statement}: {error}");
+        assert!(
+            error.contains("line 2") && error.contains(reason),
+            "{statement}: {error}"
+        );
     }
 }
 
