@@ -13,7 +13,7 @@ const { isAllowed, scopes } = await load("lib/rights.ts");
 const { mergeText } = await load("lib/merge.ts");
 const { durationTicks } = await load("ui/chart/ticks.ts");
 
-test("texts are merged line by line", () => {
+test("multi-line fields are merged line by line", () => {
   // Each letter is a line: base, mine, theirs, the result, and whether the changes overlap.
   const cases = [
     ["abc", "Abc", "abC", "AbC", false],

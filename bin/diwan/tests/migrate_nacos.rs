@@ -1,5 +1,5 @@
 //! Tests of `diwan migrate nacos` with version 3 of the API, logins, TLS, and disagreements during
-//! `--follow`. A second node stands in for Nacos.
+//! `--follow`. A second node acts as Nacos.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

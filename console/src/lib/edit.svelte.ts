@@ -20,7 +20,7 @@ export interface EditOptions<Form, Source> {
   /** Reads the object that `form` names. If it does not exist, this returns nothing or fails with 404. */
   read: (form: Form, base: Stored<Form, Source>) => Promise<Stored<Form, Source> | undefined>;
   /** The fields that are merged line by line. */
-  texts?: (keyof Form)[];
+  multiline?: (keyof Form)[];
   /** The label of each field in the view of a conflict, optionally with the messages for its values. */
   labels?: { [Name in keyof Form]?: string | [string, object] };
 }
@@ -126,14 +126,14 @@ export class Edit<Form extends object, Source = undefined> implements EditState 
     if (theirs.version === 0) return { kind: "deleted", before: "", after: "", overlaps: false };
     if (this.base.version === 0) return { kind: "created", before: "", after: this.#describe(theirs.form), overlaps: true };
 
-    const { overlaps } = mergeForms(this.base.form, this.form, theirs.form, this.#options.texts);
+    const { overlaps } = mergeForms(this.base.form, this.form, theirs.form, this.#options.multiline);
     return { kind: "changed", before: this.#describe(this.base.form), after: this.#describe(theirs.form), overlaps };
   }
 
   resume(): void {
     const theirs = this.#theirs;
     if (!theirs) return;
-    if (this.base.version !== 0) this.form = copyOf(mergeForms(this.base.form, this.form, theirs.form, this.#options.texts).value);
+    if (this.base.version !== 0) this.form = copyOf(mergeForms(this.base.form, this.form, theirs.form, this.#options.multiline).value);
     this.base = theirs;
     this.#theirs = undefined;
   }
@@ -142,15 +142,15 @@ export class Edit<Form extends object, Source = undefined> implements EditState 
     if (this.#theirs) this.start(this.#theirs);
   }
 
-  /** Formats the fields that have a value, with the texts last. */
+  /** Formats the fields that have a value, with the multi-line fields last. */
   #describe(form: Form): string {
-    const { labels, texts = [] } = this.#options;
-    const names = (Object.keys(form) as (keyof Form & string)[]).filter((name) => !texts.includes(name) && (form[name] ?? "") !== "");
+    const { labels, multiline = [] } = this.#options;
+    const names = (Object.keys(form) as (keyof Form & string)[]).filter((name) => !multiline.includes(name) && (form[name] ?? "") !== "");
     const lines = names.map((name) => {
       const label: string | [string, object] = labels?.[name] ?? name;
       const value = formatValue(form[name]);
       return typeof label === "string" ? `${label}: ${value}` : `${label[0]}: ${translate(label[1], value)}`;
     });
-    return [lines.join("\n"), ...texts.map((name) => form[name])].filter(Boolean).join("\n\n");
+    return [lines.join("\n"), ...multiline.map((name) => form[name])].filter(Boolean).join("\n\n");
   }
 }

@@ -1,6 +1,6 @@
 // Three-way merges of a user's input with a concurrent change.
 
-/** The largest table that the comparison of two texts may fill. Larger differences count as one changed block. */
+/** The largest table that the comparison of two values may fill. Larger differences count as one changed block. */
 const CELLS_MAX = 4_000_000;
 
 export interface Merged<T> {
@@ -87,11 +87,11 @@ export function mergeText(baseText: string, myText: string, theirText: string): 
   return { value: blocks.flatMap((block) => block.value).join("\n"), overlaps: blocks.some((block) => block.overlaps) };
 }
 
-/** Merges field by field, and the fields in `texts` line by line. */
-export function mergeForms<Form extends object>(base: Form, mine: Form, theirs: Form, texts: (keyof Form)[] = []): Merged<Form> {
+/** Merges field by field, and the fields in `multiline` line by line. */
+export function mergeForms<Form extends object>(base: Form, mine: Form, theirs: Form, multiline: (keyof Form)[] = []): Merged<Form> {
   const names = Object.keys({ ...base, ...theirs, ...mine }) as (keyof Form)[];
   const fields = names.map((name) => {
-    if (!texts.includes(name)) return { name, ...mergeValue<unknown>(base[name], mine[name], theirs[name]) };
+    if (!multiline.includes(name)) return { name, ...mergeValue<unknown>(base[name], mine[name], theirs[name]) };
     return { name, ...mergeText(String(base[name]), String(mine[name]), String(theirs[name])) };
   });
 

@@ -155,8 +155,8 @@ impl Authenticator {
     /// user has neither a role nor a group with a grant.
     ///
     /// # Errors
-    /// The name is invalid, too many of the groups have grants, the cluster has no leader, or not
-    /// all nodes are upgraded.
+    /// The name is invalid, the groups with grants exceed their limit, the cluster has no leader,
+    /// or not all nodes are upgraded.
     pub async fn external_session(
         &self,
         user: ExternalUser<'_>,

@@ -18,7 +18,7 @@ export class Draft extends Edit<ReleaseForm, ConfigItem> {
     const key = $state({ ...initialKey });
     super({
       blank: BLANK,
-      texts: ["content"],
+      multiline: ["content"],
       labels: { type: m.format, tags: m.tags, description: common.description, application: m.application },
       read: async () => toStored(await get<ConfigItem>(itemPath(key)), startsGray),
     });

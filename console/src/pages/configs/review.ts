@@ -15,7 +15,7 @@ export class Review extends Edit<Releases, ConfigItem> {
   readonly #key: () => ItemKey;
 
   constructor(key: () => ItemKey) {
-    super({ blank: { releases: "" }, texts: ["releases"], read: async () => toStored(await get<ConfigItem>(itemPath(key()))) });
+    super({ blank: { releases: "" }, multiline: ["releases"], read: async () => toStored(await get<ConfigItem>(itemPath(key()))) });
     this.#key = key;
   }
 

@@ -13,7 +13,7 @@
   const nameOf = (form: JobForm) => (isNew ? form.name.trim() : form.name);
   const edit = new Edit<JobForm, Job>({
     blank: toForm(),
-    texts: ["source"],
+    multiline: ["source"],
     labels: fieldLabels(),
     async read(form) {
       // A row of the list does not have the source of a script. Pausing a job is not a change of its definition.

@@ -18,7 +18,7 @@
   const nameOf = (form: { name: string }) => job?.name ?? form.name.trim();
   const edit = new Edit({
     blank: { name: "", text: JSON.stringify(TEMPLATE, null, 2) },
-    texts: ["text"],
+    multiline: ["text"],
     labels: { name: common.name },
     async read(form) {
       const stored = await get<Job>(path`/job/v1/jobs/${nameOf(form)}`);

@@ -21,7 +21,7 @@
 
   const edit = new Edit({
     blank: { file: "", text: TEMPLATE },
-    texts: ["text"],
+    multiline: ["text"],
     labels: { file: common.name },
     async read({ file }) {
       const { text, version } = await get<VersionedRuleFile>(path`/metrics/v1/rules/${file}`);

@@ -12,7 +12,7 @@
 
   const edit = new Edit({
     blank: { text: TEMPLATE, tenant: "" },
-    texts: ["text"],
+    multiline: ["text"],
     labels: { tenant: m.tenant },
     async read({ text, tenant }) {
       const name = nameIn(text);
@@ -35,7 +35,7 @@
     const { text, tenant } = form;
     const name = nameIn(text);
     const store = (version?: number) => post(url("/saga/v1/machines", { tenant, expected_version: version }), text);
-    // The node explains why a text without a name is invalid.
+    // The node explains why a definition without a name is invalid.
     if (!name) return void (await store(0));
 
     // Another name makes this a new definition.

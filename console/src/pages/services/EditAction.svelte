@@ -10,7 +10,7 @@
 
   const edit = new Edit({
     blank: { weight: 1, enabled: true, metadata: "", reset: false },
-    texts: ["metadata"],
+    multiline: ["metadata"],
     labels: { weight: m.weight, enabled: m.online, reset: m.reset },
     async read() {
       const { endpoints } = await get<EndpointList>(url("/registry/v1/endpoints", { service, contains: `${instance.ip}:${instance.port}` }));

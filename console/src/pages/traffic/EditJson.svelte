@@ -12,7 +12,7 @@
 
   const edit = new Edit<{ text: string }, EnforcedRules>({
     blank: { text: "" },
-    texts: ["text"],
+    multiline: ["text"],
     async read() {
       const source = await loadRules(app);
       // The rules always exist, if only as an empty object, so the version is never 0.

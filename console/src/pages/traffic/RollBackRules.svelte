@@ -10,7 +10,7 @@
   const { rules, old }: { rules: EnforcedRules; old: RuleBook } = $props();
 
   const toStored = (source: EnforcedRules) => ({ form: { text: toText(source.book) }, version: source.book.revision, source });
-  const edit = new Edit({ blank: { text: "" }, texts: ["text"], read: async () => toStored(await loadRules(rules.app)) });
+  const edit = new Edit({ blank: { text: "" }, multiline: ["text"], read: async () => toStored(await loadRules(rules.app)) });
 
   /** A kind from another source keeps its rules, unless the old revision has rules of that kind. */
   const restored = $derived.by(() => {

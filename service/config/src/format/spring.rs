@@ -13,7 +13,7 @@ use super::{adapt_for_libyaml, line_and_column};
 /// Maximum number of collections around a node.
 const DEPTH_MAX: usize = 50;
 const TAG_PREFIX: &str = "tag:yaml.org,2002:";
-/// The errors of libyaml on text that SnakeYAML accepts. The rest of such a text is not checked.
+/// The errors of libyaml on input that SnakeYAML accepts. The rest of the input is not checked.
 const LIBYAML_ONLY_ERRORS: [&str; 3] = [
     "found unexpected ':'",
     "found unknown directive name",

@@ -33,7 +33,7 @@ enum Expression {
     Value(Option<String>),
     Column(String),
     Md5(Box<Self>),
-    /// A text, the part to find in it, and the replacement.
+    /// A string, the part to find in it, and the replacement.
     Replace(Box<[Self; 3]>),
 }
 
