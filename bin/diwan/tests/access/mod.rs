@@ -8,6 +8,7 @@ pub mod client;
 mod grants;
 pub mod node;
 mod permissions;
+mod queue_permissions;
 mod sessions;
 pub(crate) mod table;
 

@@ -1,24 +1,18 @@
-//! Sends every request listed in docs/permissions.md as every kind of caller.
+//! Sends every HTTP and Nacos request listed in docs/permissions.md as every kind of caller.
 //!
 //! The requests use the namespace `prod`, the application `prod`, the topic `orders` and the
 //! consumer group `billing`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpStream;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use diwan_wire_nacos::Payload;
-use diwan_wire_rocketmq::codes::response::{NO_PERMISSION, REQUEST_CODE_NOT_SUPPORTED};
-use diwan_wire_rocketmq::proto::{self, Code, StatusResponse};
 use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::client::{Client, Headers, Response, grpc_frame, next_chunk};
 use super::node::{ALL_LOGINS, BEARER_TOKEN, JOB_TOKEN, LoginNode, PASSWORD};
-use super::node::{apollo_signature, bearer_auth, hmac_sha1};
+use super::node::{apollo_signature, bearer_auth};
 use super::table::{Row, documented_ports, permission_rows, read_repository_file};
-use crate::support::remoting;
 
 /// The callers that each permission accepts. All others must be rejected.
 fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'static str> {
@@ -38,7 +32,7 @@ fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'st
 
     let names: &[&str] = match permission {
         "none" => callers,
-        "login" => return extend("any right", &["nobody"]),
+        "login" => return extend("any right", &["without-rights"]),
         "any right" => return extend("any role", &GRANTEES),
         "any role" => return extend("viewer", &["limited", "other-limited"]),
         "read" => return extend("viewer", &[writer, "read-grantee", "limited"]),
@@ -87,7 +81,7 @@ const GRANTEES: [&str; 6] = [
 /// The grantees that may not delete an object come before the callers that do delete it.
 const HTTP_CALLERS: [&str; 17] = [
     "anonymous",
-    "nobody",
+    "without-rights",
     "other-grantee",
     "read-grantee",
     "grantee",
@@ -104,34 +98,18 @@ const HTTP_CALLERS: [&str; 17] = [
     "executor",
     "exporter",
 ];
-/// The queue has access keys instead of users. A user's password must not work as a key, so the
-/// first four callers have none.
-const QUEUE_CALLERS: [&str; 12] = [
-    "anonymous",
-    "viewer",
-    "operator",
-    "other-grantee",
-    "other-key",
-    "producer",
-    "reader",
-    "member",
-    "consumer",
-    "granted",
-    "granted-reader",
-    "root",
-];
 
-struct Fixture {
-    node: LoginNode,
+pub(super) struct Fixture {
+    pub(super) node: LoginNode,
     /// The token or secret of each caller.
-    secrets: BTreeMap<&'static str, String>,
+    pub(super) secrets: BTreeMap<&'static str, String>,
     mismatches: Vec<String>,
     _root: tempfile::TempDir,
 }
 
 impl Fixture {
     /// Starts a node with all logins on, and creates the credentials of every caller.
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let root = tempfile::tempdir().unwrap();
         let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);
         let mut secrets = BTreeMap::new();
@@ -154,7 +132,7 @@ impl Fixture {
             "@groups/other",
         ];
         for (name, user, grants) in [
-            ("nobody", json!({}), &[][..]),
+            ("without-rights", json!({}), &[][..]),
             ("other-grantee", json!({}), &other_objects),
             ("read-grantee", json!({}), &objects),
             ("grantee", json!({}), &objects[..2]),
@@ -252,7 +230,7 @@ impl Fixture {
         }
     }
 
-    fn record_mismatch(
+    pub(super) fn record_mismatch(
         &mut self,
         row: &Row,
         request: &str,
@@ -271,7 +249,7 @@ impl Fixture {
         }
     }
 
-    fn assert_no_mismatches(self) {
+    pub(super) fn assert_no_mismatches(self) {
         assert!(self.mismatches.is_empty(), "{}", self.mismatches.join("\n"));
     }
 }
@@ -565,223 +543,6 @@ async fn nacos_grpc_requests_accept_exactly_the_listed_callers() {
             admitted.extend((response["errorCode"] != 403).then_some(caller));
         }
         fixture.record_mismatch(row, &row.request, &HTTP_CALLERS, &admitted);
-    }
-
-    fixture.assert_no_mismatches();
-}
-
-/// Returns the secret with which a caller signs requests to the queue.
-fn queue_secret<'f>(fixture: &'f Fixture, caller: &str) -> Option<&'f str> {
-    match caller {
-        "anonymous" => None,
-        "viewer" | "operator" | "other-grantee" => Some(PASSWORD),
-        key => Some(&fixture.secrets[key]),
-    }
-}
-
-fn send_command(fixture: &Fixture, client: &mut remoting::Client, code: i32, caller: &str) -> i32 {
-    // The body names the group and the topic in the form of each request.
-    let body = br#"{
-        "consumerGroup": "billing", "group": "billing", "topic": "orders",
-        "mqSet": [{"topic": "orders"}], "subscriptionData": {"topic": "orders"},
-        "consumerDataSet": [{"groupName": "billing", "subscriptionDataSet": [{"topic": "orders"}]}],
-        "acks": [{"c": "billing", "t": "orders", "r": "0", "q": 0, "so": 0, "pt": 0, "it": 0, "b": ""}]
-    }"#;
-
-    // The signature covers the values in the order of their names.
-    let mut fields = vec![
-        ("AccessKey", caller),
-        ("b", "orders"),
-        ("consumerGroup", "billing"),
-        ("group", "billing"),
-        ("topic", "orders"),
-    ];
-
-    let content: Vec<u8> = fields
-        .iter()
-        .flat_map(|(_, value)| value.bytes())
-        .chain(*body)
-        .collect();
-    let signature =
-        queue_secret(fixture, caller).map(|secret| STANDARD.encode(hmac_sha1(secret, &content)));
-    fields.extend(
-        signature
-            .as_deref()
-            .map(|signature| ("Signature", signature)),
-    );
-
-    client.call(code, &fields, body).0.code
-}
-
-#[tokio::test]
-async fn rocketmq_commands_accept_exactly_the_listed_callers() {
-    let mut fixture = Fixture::start().await;
-    let constants = read_repository_file("wire/rocketmq/src/codes.rs")
-        + &read_repository_file("wire/rocketmq/src/name_server.rs");
-    let constants = constants
-        .lines()
-        .filter_map(|line| line.split_once(": i32 = "));
-    let constants = constants.filter_map(|(_, value)| value.replace(['_', ';'], "").parse().ok());
-    let codes: BTreeSet<i32> = constants.chain(0..500).collect();
-
-    for port in ["mq.name_server", "mq.broker"] {
-        let mut client = remoting::Client(TcpStream::connect(fixture.node.address(port)).unwrap());
-        let mut listed = BTreeSet::new();
-        for row in permission_rows().iter().filter(|row| row.port == port) {
-            let code = row.request.split(' ').next().unwrap().parse().unwrap();
-            listed.insert(code);
-            let passes =
-                |caller: &&str| send_command(&fixture, &mut client, code, caller) != NO_PERMISSION;
-            let admitted = QUEUE_CALLERS.into_iter().filter(passes).collect();
-            fixture.record_mismatch(row, &row.request, &QUEUE_CALLERS, &admitted);
-        }
-
-        let is_served = |code: &i32| {
-            send_command(&fixture, &mut client, *code, "root") != REQUEST_CODE_NOT_SUPPORTED
-        };
-        assert_eq!(
-            codes
-                .iter()
-                .copied()
-                .filter(is_served)
-                .collect::<BTreeSet<_>>(),
-            listed
-        );
-    }
-
-    fixture.assert_no_mismatches();
-}
-
-/// Returns a minimal request for `method` that names the topic `orders` and the group `billing`,
-/// where the request has such fields.
-fn grpc_request_body(method: &str) -> Vec<u8> {
-    let resource = |name: &str| {
-        Some(proto::Resource {
-            resource_namespace: String::new(),
-            name: name.to_owned(),
-        })
-    };
-
-    let topic = resource("orders");
-    let group = resource("billing");
-    match method {
-        "SendMessage" => {
-            let properties = proto::SystemProperties {
-                message_id: "1".to_owned(),
-                ..Default::default()
-            };
-            let message = proto::Message {
-                topic,
-                system_properties: Some(properties),
-                body: "x".into(),
-                ..Default::default()
-            };
-            proto::SendMessageRequest {
-                messages: vec![message],
-            }
-            .encode_to_vec()
-        }
-        "ReceiveMessage" => proto::ReceiveMessageRequest {
-            group,
-            message_queue: Some(proto::MessageQueue {
-                topic,
-                ..Default::default()
-            }),
-            long_polling_timeout: Some(proto::Duration::from_ms(1)),
-            ..Default::default()
-        }
-        .encode_to_vec(),
-        "Telemetry" => {
-            let subscription = proto::Subscription {
-                group,
-                subscriptions: vec![proto::SubscriptionEntry {
-                    topic,
-                    expression: None,
-                }],
-                ..Default::default()
-            };
-            let settings = proto::Settings {
-                pub_sub: Some(proto::PubSub::Subscription(subscription)),
-                ..Default::default()
-            };
-            proto::TelemetryCommand {
-                command: Some(proto::Telemetry::Settings(settings)),
-                status: None,
-            }
-            .encode_to_vec()
-        }
-        "QueryAssignment" => proto::QueryAssignmentRequest {
-            topic,
-            group,
-            endpoints: None,
-        }
-        .encode_to_vec(),
-        // The first field of these requests is the topic.
-        "QueryRoute" | "EndTransaction" | "RecallMessage" => proto::QueryRouteRequest {
-            topic,
-            endpoints: None,
-        }
-        .encode_to_vec(),
-        "Heartbeat" | "NotifyClientTermination" => {
-            proto::NotifyClientTerminationRequest { group }.encode_to_vec()
-        }
-        // The first fields of all other requests are the group and the topic.
-        _ => proto::AckMessageRequest {
-            group,
-            topic,
-            entries: Vec::new(),
-        }
-        .encode_to_vec(),
-    }
-}
-
-#[tokio::test]
-async fn rocketmq_grpc_methods_accept_exactly_the_listed_callers() {
-    let mut fixture = Fixture::start().await;
-    let client = fixture.node.connect("mq.grpc").await;
-
-    for row in permission_rows().iter().filter(|row| row.port == "mq.grpc") {
-        let mut admitted = BTreeSet::new();
-        for caller in QUEUE_CALLERS {
-            let now = jiff::Timestamp::now()
-                .strftime("%Y%m%dT%H%M%SZ")
-                .to_string();
-            let mut headers = vec![
-                ("content-type", "application/grpc".to_owned()),
-                ("x-mq-client-id", caller.to_owned()),
-            ];
-            // A caller with a key signs the current time, as RocketMQ's gRPC clients do.
-            if let Some(secret) = queue_secret(&fixture, caller) {
-                let signature = hmac_sha1(secret, now.as_bytes());
-                let signature: String = signature
-                    .as_ref()
-                    .iter()
-                    .map(|byte| format!("{byte:02X}"))
-                    .collect();
-                let value = format!(
-                    "MQv2-HMAC-SHA1 Credential={caller}, SignedHeaders=x-mq-date-time, Signature={signature}"
-                );
-                headers.extend([("authorization", value), ("x-mq-date-time", now)]);
-            }
-
-            let request = format!("POST /{}/{}", proto::SERVICE, row.request);
-            let response = client
-                .send(
-                    &request,
-                    &headers,
-                    grpc_frame(&grpc_request_body(&row.request)),
-                )
-                .await;
-            let code = response
-                .grpc_message::<StatusResponse>()
-                .status
-                .unwrap()
-                .code();
-            // Any other error means that the request passed the permission check.
-            admitted
-                .extend((!matches!(code, Code::Unauthorized | Code::Forbidden)).then_some(caller));
-        }
-        fixture.record_mismatch(row, &row.request, &QUEUE_CALLERS, &admitted);
     }
 
     fixture.assert_no_mismatches();
