@@ -17,7 +17,7 @@ const SEPARATOR: &str = "__";
 /// The reason why a variable cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
-    #[error("the variable name has no setting key")]
+    #[error("the variable's name must end with the name of a setting, such as __LISTEN")]
     NoKey,
     #[error("{0} is not a table")]
     NotATable(String),

@@ -134,7 +134,7 @@ pub enum LedgerError {
         refusal: Rejection,
     },
     /// The amount is zero or negative, or would overflow the balance.
-    #[error("amount {0} cannot be booked")]
+    #[error("invalid amount {0}: it must be positive, and must not overflow the balance")]
     Amount(i64),
     /// The store failed.
     #[error("store: {0}")]

@@ -123,7 +123,9 @@ pub(crate) fn open_by_size_and_name(
     if file.metadata()?.len() == size {
         Ok(file)
     } else {
-        Err(io::Error::other(format!("{name} has been replaced")))
+        Err(io::Error::other(format!(
+            "attachment {name} no longer has the requested size of {size} bytes"
+        )))
     }
 }
 

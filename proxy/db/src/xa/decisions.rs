@@ -26,6 +26,9 @@ pub(crate) enum LogError {
     Failed(String),
 }
 
+const WRITER_STOPPED: &str =
+    "its writer has stopped after an earlier error, or because the proxy is shutting down";
+
 pub(crate) type LogReply = oneshot::Sender<Result<(), LogError>>;
 
 /// A request to the writer of a decision log.
@@ -58,7 +61,7 @@ impl LogWriter {
         if is_sent {
             Ok(())
         } else {
-            Err(LogError::Rejected("the log writer has stopped".into()))
+            Err(LogError::Rejected(WRITER_STOPPED.into()))
         }
     }
 }
@@ -225,7 +228,7 @@ impl Decisions {
     pub(crate) async fn reserve(&self, until_ms: u64) -> Result<(), LogError> {
         let (reply, response) = oneshot::channel();
         self.writer.send(WriterRequest::Reserve(until_ms, reply))?;
-        let writer_stopped = || LogError::Failed("the log writer has stopped".into());
+        let writer_stopped = || LogError::Failed(WRITER_STOPPED.into());
         response.await.map_err(|_| writer_stopped())?
     }
 
@@ -273,7 +276,7 @@ impl XaTransaction {
         // A writer that stops without replying may still have written the decision.
         let outcome = response
             .await
-            .unwrap_or_else(|_| Err(LogError::Failed("the log writer has stopped".into())));
+            .unwrap_or_else(|_| Err(LogError::Failed(WRITER_STOPPED.into())));
 
         match &outcome {
             Ok(()) => {
