@@ -20,6 +20,31 @@ const LIBYAML_ONLY_ERRORS: [&str; 3] = [
     "found a tab character where an indentation space is expected",
 ];
 
+/// A YAML construct that Spring rejects.
+#[derive(Debug, thiserror::Error)]
+enum YamlError {
+    #[error("Spring rejects the tag {0:.80} here; quote a value that starts with !")]
+    Tag(String),
+    #[error("{0:.80} is not a number")]
+    NotANumber(String),
+    #[error(r"Spring rejects the escape \/; write only the slash")]
+    EscapedSlash,
+    #[error("the alias {0:.80} is inside its own anchor")]
+    RecursiveAlias(String),
+    #[error("the alias {0:.80} has no anchor in this document")]
+    UnknownAlias(String),
+    #[error("Spring accepts at most {DEPTH_MAX} levels of nesting")]
+    TooDeep,
+    #[error("the value << must be quoted")]
+    MergeAsValue,
+    #[error("<< needs a mapping or a list of mappings")]
+    InvalidMerge,
+    #[error("Spring rejects a key that is null; quote it")]
+    NullKey,
+    #[error("duplicate key {0:.80}")]
+    DuplicateKey(String),
+}
+
 pub(super) struct Problem {
     pub(super) line: usize,
     pub(super) column: usize,
@@ -152,7 +177,7 @@ struct Composer {
 }
 
 /// Checks that Spring has a constructor for `tag`, and that it is among `allowed`.
-fn check_tag(tag: Option<&str>, allowed: &[&str]) -> Result<(), String> {
+fn check_tag(tag: Option<&str>, allowed: &[&str]) -> Result<(), YamlError> {
     let Some(tag) = tag.filter(|tag| *tag != "!") else {
         return Ok(());
     };
@@ -163,13 +188,14 @@ fn check_tag(tag: Option<&str>, allowed: &[&str]) -> Result<(), String> {
         return Ok(());
     }
 
-    let tag = tag.replace(TAG_PREFIX, "!!");
-    Err(format!(
-        "Spring rejects the tag {tag:.80} here; quote a value that starts with !"
-    ))
+    Err(YamlError::Tag(tag.replace(TAG_PREFIX, "!!")))
 }
 
-fn resolve_scalar(value: String, tag: Option<&str>, style: ScalarStyle) -> Result<Scalar, String> {
+fn resolve_scalar(
+    value: String,
+    tag: Option<&str>,
+    style: ScalarStyle,
+) -> Result<Scalar, YamlError> {
     let allowed = [
         "str",
         "int",
@@ -187,7 +213,7 @@ fn resolve_scalar(value: String, tag: Option<&str>, style: ScalarStyle) -> Resul
         Some("int" | "float")
             if !value.contains(|digit: char| digit.is_ascii_digit() || digit == '.') =>
         {
-            Err(format!("{value:.80} is not a number"))
+            Err(YamlError::NotANumber(value))
         }
         Some("int" | "float" | "bool" | "merge") => Ok(Scalar::from_plain(&value)),
         _ => Ok(Scalar::Text(value)),
@@ -196,7 +222,7 @@ fn resolve_scalar(value: String, tag: Option<&str>, style: ScalarStyle) -> Resul
 
 impl Composer {
     /// Handles an event, whose text in the document is `source`.
-    fn handle(&mut self, event: EventData, source: &str) -> Result<(), String> {
+    fn handle(&mut self, event: EventData, source: &str) -> Result<(), YamlError> {
         let (node, anchor) = match event {
             EventData::DocumentStart { .. } => {
                 self.anchors.clear();
@@ -238,7 +264,7 @@ impl Composer {
             } => {
                 self.check_depth()?;
                 if style == ScalarStyle::DoubleQuoted && source.replace(r"\\", "").contains(r"\/") {
-                    return Err(r"Spring rejects the escape \/; write only the slash".to_owned());
+                    return Err(YamlError::EscapedSlash);
                 }
                 (
                     Node::Scalar(resolve_scalar(value, tag.as_deref(), style)?),
@@ -251,14 +277,8 @@ impl Composer {
                     (Node::Scalar(Scalar::Null), None)
                 }
                 Some(Some(node)) => (node.clone(), None),
-                Some(None) => {
-                    return Err(format!("the alias {source:.80} is inside its own anchor"));
-                }
-                None => {
-                    return Err(format!(
-                        "the alias {source:.80} has no anchor in this document"
-                    ));
-                }
+                Some(None) => return Err(YamlError::RecursiveAlias(source.to_owned())),
+                None => return Err(YamlError::UnknownAlias(source.to_owned())),
             },
             _ => return Ok(()),
         };
@@ -282,16 +302,14 @@ impl Composer {
         )
     }
 
-    fn check_depth(&self) -> Result<(), String> {
+    fn check_depth(&self) -> Result<(), YamlError> {
         if self.open.len() > DEPTH_MAX {
-            return Err(format!(
-                "Spring accepts at most {DEPTH_MAX} levels of nesting"
-            ));
+            return Err(YamlError::TooDeep);
         }
         Ok(())
     }
 
-    fn start(&mut self, collection: Collection, anchor: Option<String>) -> Result<(), String> {
+    fn start(&mut self, collection: Collection, anchor: Option<String>) -> Result<(), YamlError> {
         self.check_depth()?;
         self.anchors
             .extend(anchor.clone().map(|anchor| (anchor, None)));
@@ -299,9 +317,9 @@ impl Composer {
         Ok(())
     }
 
-    fn add_to_parent(&mut self, node: Node, source: &str) -> Result<(), String> {
+    fn add_to_parent(&mut self, node: Node, source: &str) -> Result<(), YamlError> {
         if matches!(node, Node::Scalar(Scalar::Merge)) && !self.expects_key() {
-            return Err("the value << must be quoted".to_owned());
+            return Err(YamlError::MergeAsValue);
         }
 
         let (keys, next) = match self.open.last_mut() {
@@ -316,11 +334,11 @@ impl Composer {
         *next = match (*next, node) {
             (Expected::Key, Node::Scalar(Scalar::Merge)) => Expected::MergedValue,
             (Expected::Key, Node::Scalar(Scalar::Null)) => {
-                return Err("Spring rejects a key that is null; quote it".to_owned());
+                return Err(YamlError::NullKey);
             }
             (Expected::Key, Node::Scalar(key)) => {
                 if !keys.insert(key) {
-                    return Err(format!("duplicate key {source:.80}"));
+                    return Err(YamlError::DuplicateKey(source.to_owned()));
                 }
                 Expected::Value
             }
@@ -334,7 +352,7 @@ impl Composer {
                 },
             ) => Expected::Key,
             (Expected::MergedValue, _) => {
-                return Err("<< needs a mapping or a list of mappings".to_owned());
+                return Err(YamlError::InvalidMerge);
             }
         };
         Ok(())
@@ -420,7 +438,7 @@ pub(super) fn check_yaml(content: &str) -> Result<(), Problem> {
         let source = text.get(start..end).unwrap_or_default();
         composer
             .handle(data, source)
-            .map_err(|reason| problem_at(start, &reason))?;
+            .map_err(|error| problem_at(start, &error.to_string()))?;
     }
 }
 
