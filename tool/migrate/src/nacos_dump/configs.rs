@@ -17,7 +17,7 @@ use serde::Deserialize;
 use super::history::{Operation, earlier_releases};
 use super::schema::Table;
 use super::script::Database;
-use super::spool::{Spool, StoredRow, text};
+use super::spool::{Spool, StoredRow, column_value};
 use crate::import::{SourceError, SourceItem};
 use crate::open_api::ConfigName;
 
@@ -80,7 +80,7 @@ impl Configs {
 
         for location in tables.into_iter().flat_map(|table| database.rows_of(table)) {
             let row = spool.read(location)?;
-            let tenant = text(&row, "tenant_id");
+            let tenant = column_value(&row, "tenant_id");
             location.required(
                 &row,
                 if location.table == Table::Tags {
@@ -91,7 +91,7 @@ impl Configs {
             )?;
             let name = ConfigName {
                 namespace: if tenant.is_empty() { "public" } else { tenant }.to_owned(),
-                group: text(&row, "group_id").to_owned(),
+                group: column_value(&row, "group_id").to_owned(),
                 data_id: location.required(&row, "data_id")?.to_owned(),
             };
 
@@ -99,8 +99,10 @@ impl Configs {
             if location.table != Table::Configs {
                 rows.others
                     .reserve_exact(usize::from(rows.others.is_empty()));
-                rows.others
-                    .push((text(&row, "nid").parse().unwrap_or(u64::MAX), *location));
+                rows.others.push((
+                    column_value(&row, "nid").parse().unwrap_or(u64::MAX),
+                    *location,
+                ));
             } else if tenant == "public" {
                 if rows
                     .named_public
@@ -181,8 +183,8 @@ impl<'a> ItemReader<'a> {
     /// Converts a row with a value. Only `config_info` has a type, so others get the live one's.
     fn release(&self, row: &Row) -> ImportedRelease {
         let live_kind = self.result.item.live.as_ref().map(|live| &live.about.kind);
-        let author = [text(row, "src_user"), text(row, "src_ip")];
-        let time = text(row, "gmt_modified").parse::<DateTime>().ok();
+        let author = [column_value(row, "src_user"), column_value(row, "src_ip")];
+        let time = column_value(row, "gmt_modified").parse::<DateTime>().ok();
         let timestamp = time.and_then(|time| self.zone.to_timestamp(time).ok());
 
         ImportedRelease {
@@ -190,9 +192,9 @@ impl<'a> ItemReader<'a> {
             about: ReleaseMetadata {
                 kind: row.get("type").or(live_kind).cloned().unwrap_or_default(),
                 tags: String::new(),
-                description: text(row, "c_desc").to_owned(),
-                application: text(row, "app_name").to_owned(),
-                encrypted_data_key: text(row, "encrypted_data_key").to_owned(),
+                description: column_value(row, "c_desc").to_owned(),
+                application: column_value(row, "app_name").to_owned(),
+                encrypted_data_key: column_value(row, "encrypted_data_key").to_owned(),
                 author: author
                     .into_iter()
                     .find(|name| !name.is_empty())
@@ -230,7 +232,7 @@ impl<'a> ItemReader<'a> {
         }
 
         // Scripts that were edited by hand also have outdated checksums, so both signs are needed.
-        let stored_md5 = text(&row, "md5");
+        let stored_md5 = column_value(&row, "md5");
         if live.content.contains("??")
             && !stored_md5.is_empty()
             && stored_md5 != md5_of(&live.content)
@@ -240,7 +242,7 @@ impl<'a> ItemReader<'a> {
 
         // Nacos' console stores an unset field as the text `null`.
         for column in UNSUPPORTED_COLUMNS {
-            if !["", "null"].contains(&text(&row, column)) {
+            if !["", "null"].contains(&column_value(&row, column)) {
                 self.result
                     .omissions
                     .push(format!("the column {column}, for which Diwan has no field"));
@@ -249,7 +251,7 @@ impl<'a> ItemReader<'a> {
 
         let mut tags = Vec::new();
         for location in self.rows_of(&[Table::Tags]) {
-            let tag = text(&self.spool.read(location)?, "tag_name").to_owned();
+            let tag = column_value(&self.spool.read(location)?, "tag_name").to_owned();
             if !tags.contains(&tag) {
                 tags.push(tag);
             }
@@ -308,19 +310,19 @@ impl<'a> ItemReader<'a> {
             }
 
             let row = self.spool.read(location)?;
-            if text(&row, "publish_type") == "gray" {
+            if column_value(&row, "publish_type") == "gray" {
                 gray_count += 1;
                 continue;
             }
 
-            let operation = match text(&row, "op_type").trim() {
+            let operation = match column_value(&row, "op_type").trim() {
                 "I" => Operation::Insert,
                 "D" => Operation::Delete,
                 _ => Operation::Update,
             };
             let mut release = self.release(&row);
             let metadata: RecordMetadata =
-                serde_json::from_str(text(&row, "ext_info")).unwrap_or_default();
+                serde_json::from_str(column_value(&row, "ext_info")).unwrap_or_default();
             release.about.kind = metadata.r#type.unwrap_or(release.about.kind);
             release.about.tags = metadata.config_tags;
             release.about.description = metadata.c_desc;
@@ -355,10 +357,10 @@ impl<'a> ItemReader<'a> {
 /// Returns the content of a row. An editor or Git may have converted the line breaks inside the
 /// dump's strings, which the stored MD5 reveals.
 fn original_content(row: &Row) -> String {
-    let content = text(row, "content");
+    let content = column_value(row, "content");
     if content.contains("\r\n") {
         let converted = content.replace("\r\n", "\n");
-        if md5_of(&converted) == text(row, "md5") {
+        if md5_of(&converted) == column_value(row, "md5") {
             return converted;
         }
     }

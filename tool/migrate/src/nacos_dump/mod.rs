@@ -24,7 +24,7 @@ use crate::import::{Source, SourceError};
 use configs::Configs;
 use schema::Table;
 use script::{Database, Script};
-use spool::{Spool, text};
+use spool::{Spool, column_value};
 
 /// Removes and returns the database of Nacos, or the one named `selected`.
 fn select_database(
@@ -61,9 +61,9 @@ fn read_namespaces(
     for location in database.rows_of(Table::Namespaces) {
         let row = spool.read(location)?;
         let namespace = ImportedNamespace {
-            id: text(&row, "tenant_id").to_owned(),
-            name: text(&row, "tenant_name").to_owned(),
-            description: text(&row, "tenant_desc").to_owned(),
+            id: column_value(&row, "tenant_id").to_owned(),
+            name: column_value(&row, "tenant_name").to_owned(),
+            description: column_value(&row, "tenant_desc").to_owned(),
         };
         if !["", "public"].contains(&&*namespace.id) {
             namespaces.insert(namespace.id.clone(), namespace);

@@ -64,7 +64,7 @@ impl StoredRow {
 }
 
 /// Returns the value of a column, which is empty for `NULL`.
-pub(super) fn text<'a>(row: &'a Row, column: &str) -> &'a str {
+pub(super) fn column_value<'a>(row: &'a Row, column: &str) -> &'a str {
     row.get(column).map_or("", String::as_str)
 }
 
