@@ -420,12 +420,7 @@ async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<P
 
     // The warning depends on the metadata that the release keeps.
     let item = configuration.item(&call.extension::<Principal>()?.read(publish.key.clone())?);
-    let previous = item
-        .as_ref()
-        .and_then(|item| item.metadata_source(&publish));
-    publish
-        .kept
-        .copy_fields(previous, &publish.content, &mut publish.about);
+    publish.keep_metadata(item.as_deref());
 
     let command = Command::Publish(publish.clone());
     let Json(Revision { revision }) = configuration.apply_for_caller(&call, command).await?;

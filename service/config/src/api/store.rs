@@ -198,10 +198,7 @@ impl Configuration {
         match command.innermost_mut() {
             Command::Publish(publish) => {
                 let item = self.store.0.state().lock().item(&publish.key).cloned();
-                let previous = item.as_ref().and_then(|item| item.metadata_source(publish));
-                publish
-                    .kept
-                    .copy_fields(previous, &publish.content, &mut publish.about);
+                let previous = publish.keep_metadata(item.as_deref());
 
                 // An imported value can be invalid, and its metadata must still be editable.
                 let is_stored = previous.is_some_and(|release| {

@@ -75,16 +75,6 @@ impl Item {
         if has_value { self.revision } else { 0 }
     }
 
-    /// Returns the release whose metadata a publish keeps: the gray release that it replaces, or
-    /// else the live one.
-    pub(crate) fn metadata_source(&self, publish: &Publish) -> Option<&Release> {
-        let gray = publish
-            .gray
-            .as_ref()
-            .and_then(|(name, _)| self.grays.get(name));
-        gray.map(|gray| &gray.release).or(self.live.as_ref())
-    }
-
     /// Returns all releases: the earlier ones from oldest to newest, then the live one, then the
     /// gray ones.
     pub fn releases(&self) -> impl Iterator<Item = &Release> {
@@ -95,6 +85,24 @@ impl Item {
     pub(super) fn releases_mut(&mut self) -> impl Iterator<Item = &mut Release> {
         let grays = self.grays.values_mut().map(|gray| &mut gray.release);
         self.live.iter_mut().chain(&mut self.earlier).chain(grays)
+    }
+}
+
+impl Publish {
+    /// Copies the kept metadata from the gray release of `item` that this publish replaces, or else
+    /// from the live one. Returns that release.
+    pub(crate) fn keep_metadata<'a>(&mut self, item: Option<&'a Item>) -> Option<&'a Release> {
+        let previous = item.and_then(|item| {
+            let gray = self
+                .gray
+                .as_ref()
+                .and_then(|(name, _)| item.grays.get(name));
+            gray.map(|gray| &gray.release).or(item.live.as_ref())
+        });
+
+        self.kept
+            .copy_fields(previous, &self.content, &mut self.about);
+        previous
     }
 }
 
@@ -270,10 +278,7 @@ impl Configs {
     ) -> CommandResult {
         if context.version >= IMPORTS_SINCE {
             let item = self.items.get(&publish.key);
-            let previous = item.and_then(|item| item.metadata_source(&publish));
-            publish
-                .kept
-                .copy_fields(previous, &publish.content, &mut publish.about);
+            publish.keep_metadata(item.map(Arc::as_ref));
         }
 
         let Publish {
