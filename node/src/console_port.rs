@@ -14,6 +14,7 @@ use axum::middleware::{self, Next};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use diwan_core_auth::{
     AuthError, Authenticator, BrowserPolicy, Principal, TOKEN_SECONDS, bearer_token,
+    displayed_namespace,
 };
 use diwan_core_metrics::{Counter, Gauge, Named};
 use diwan_core_net::{ClientStream, Encryption, Listener, PortPolicy, ServerTls};
@@ -283,13 +284,7 @@ async fn require_login(
 }
 
 fn describe_caller(caller: &Principal) -> Identity {
-    let namespaces = caller.namespaces().map(|namespace| {
-        if namespace.is_empty() {
-            "public"
-        } else {
-            namespace
-        }
-    });
+    let namespaces = caller.namespaces().map(displayed_namespace);
     let namespaces: Vec<String> = namespaces.map(str::to_owned).collect();
 
     Identity {

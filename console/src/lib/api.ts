@@ -2524,6 +2524,12 @@ export interface UserGrant {
   namespace: string;
   group: string;
   writes: boolean;
+  /** The value for `expected_version`. It is 0 for the permission of a Nacos role. */
+  version: number;
+  /** The Nacos role that has this permission. Absent for a grant. */
+  nacos_role?: string | null;
+  /** The pattern `KIND/NAME` to which a Nacos role's permission is limited. */
+  item?: string | null;
 }
 
 /** Users and keys. The filter applies to all three lists; paging applies to the users. */

@@ -28,6 +28,11 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// Returns a number that changes with the permission, and is never 0.
+    pub fn version(&self) -> u64 {
+        diwan_wire_admin::content_version(&self.writes)
+    }
+
     pub(crate) fn kind(&self) -> GrantKind {
         match &*self.namespace {
             JOBS_NAMESPACE => GrantKind::Jobs,
@@ -70,6 +75,12 @@ impl Grant {
 /// Removes the grant on a namespace and a group from a list.
 pub(crate) fn remove_grant(grants: &mut Vec<Grant>, namespace: &str, group: &str) {
     grants.retain(|grant| grant.namespace != namespace || grant.group != group);
+}
+
+/// Returns the version of the grant in `grants` that `new` replaces, or 0 if there is none.
+pub(crate) fn version_of_grant(grants: &[Grant], new: &Grant) -> u64 {
+    let is_replaced = |grant: &&Grant| grant.namespace == new.namespace && grant.group == new.group;
+    grants.iter().find(is_replaced).map_or(0, Grant::version)
 }
 
 #[cfg(test)]

@@ -53,7 +53,10 @@ pub use {
     login::{ErrorResponder, Login, PasswordFile, json_rejection},
     named_roles::{InvalidPermission, NamedRole, Permission, matches_wildcard},
     password::{hash_password, is_bcrypt_hash, verify_password},
-    principal::{Denied, ItemKind, Items, Principal, Readable, Resource, Scope, Writable},
+    principal::{
+        Denied, ItemKind, Items, Principal, Readable, Resource, Scope, Writable,
+        displayed_namespace,
+    },
     queue_key::{InvalidRight, QueueKey, Right, USER_RIGHT_PREFIX},
     registry_keys::{KeyFileError, RegistryKeys},
     shared_token::{SHARED_TOKEN_BYTES, check_shared_token},

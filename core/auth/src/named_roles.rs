@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use diwan_wire_admin::node::UserRight;
 use serde::{Deserialize, Serialize};
 
-use crate::Items;
 use crate::users::ANY;
+use crate::{Items, displayed_namespace};
 
 /// A role that an administrator has defined through Nacos' API. Its members have its permissions in
 /// addition to their own grants.
@@ -78,6 +79,17 @@ impl Permission {
             return Err(InvalidPermission::Action);
         }
         self.patterns().map(drop)
+    }
+
+    /// Returns the permission as the admin API shows it, or `None` if it is invalid.
+    pub fn to_right(&self) -> Option<UserRight> {
+        let [namespace, group, item] = self.patterns().ok()?;
+        Some(UserRight {
+            namespace: displayed_namespace(namespace).to_owned(),
+            group: group.to_owned(),
+            item: item.to_owned(),
+            writes: self.allows_writes(),
+        })
     }
 
     pub(crate) fn allows_writes(&self) -> bool {

@@ -10,7 +10,7 @@ use diwan_wire_admin::routes::{Access, GrantKind};
 
 use crate::grant::{CONSUMER_GROUPS_NAMESPACE, JOBS_NAMESPACE, RULES_NAMESPACE, TOPICS_NAMESPACE};
 use crate::users::ANY;
-use crate::{Grant, Role, User, matches_wildcard};
+use crate::{Grant, Permission, Role, User, matches_wildcard};
 
 /// Replaces the password hash in a principal.
 const HIDDEN_PASSWORD: &str = "hidden";
@@ -114,7 +114,8 @@ impl fmt::Display for Scope<'_> {
     }
 }
 
-fn displayed_namespace(namespace: &str) -> &str {
+/// Returns the name under which users see a stored namespace. That of `public` is empty.
+pub fn displayed_namespace(namespace: &str) -> &str {
     if namespace.is_empty() {
         "public"
     } else {
@@ -295,7 +296,9 @@ impl Principal {
 
     /// Returns whether the caller has a role, a grant or a permission of a Nacos role.
     pub fn has_any_right(&self) -> bool {
-        self.role().is_some() || !self.rights().is_empty()
+        self.0.as_deref().is_none_or(|(_, user)| {
+            user.role().is_some() || !user.grants.is_empty() || !user.permissions.is_empty()
+        })
     }
 
     fn has_grant(&self, kind: GrantKind, writes: bool) -> bool {
@@ -314,20 +317,13 @@ impl Principal {
             return Vec::new();
         };
 
-        let right = |[namespace, group, item]: [&str; 3], writes| UserRight {
-            namespace: displayed_namespace(namespace).to_owned(),
-            group: group.to_owned(),
-            item: item.to_owned(),
-            writes,
-        };
-        let grants = user.grants.iter();
-        let grants = grants.map(|grant| right([&grant.namespace, &grant.group, ANY], grant.writes));
-        let permissions = user.permissions.iter().filter_map(|permission| {
-            Some(right(
-                permission.patterns().ok()?,
-                permission.allows_writes(),
-            ))
+        let grants = user.grants.iter().map(|grant| UserRight {
+            namespace: displayed_namespace(&grant.namespace).to_owned(),
+            group: grant.group.clone(),
+            item: ANY.to_owned(),
+            writes: grant.writes,
         });
+        let permissions = user.permissions.iter().filter_map(Permission::to_right);
         grants.chain(permissions).collect()
     }
 

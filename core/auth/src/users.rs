@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::grant::remove_grant;
+use crate::grant::{remove_grant, version_of_grant};
 use crate::{Grant, NamedRole, Permission, USER_RIGHT_PREFIX};
 
 /// Matches every namespace or every group in a grant.
@@ -278,11 +278,18 @@ impl Users {
         &self.named_roles
     }
 
-    /// Returns the version of the user or the access key that a change sets. It is 0 if that does
-    /// not exist, and 1 for every access key.
+    /// Returns the version of the user, grant or access key that a change sets. It is 0 if that
+    /// does not exist, and 1 for every access key.
     pub fn version_of_subject(&self, change: &UserChange) -> u64 {
         match change {
             UserChange::Put { name, .. } => self.get(name).map_or(0, User::version),
+            UserChange::Grant(name, grant) => self
+                .get(name)
+                .map_or(0, |user| version_of_grant(&user.grants, grant)),
+            UserChange::GrantToSsoGroup(name, grant) => self
+                .sso_groups
+                .get(name)
+                .map_or(0, |grants| version_of_grant(grants, grant)),
             UserChange::AccessKey { application, .. } => {
                 self.access_keys.contains_key(application).into()
             }

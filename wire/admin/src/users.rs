@@ -138,6 +138,22 @@ pub struct UserGrant {
     pub namespace: String,
     pub group: String,
     pub writes: bool,
+    /// The value for `expected_version`. It is 0 for the permission of a Nacos role.
+    pub version: u64,
+    /// The Nacos role that has this permission. Absent for a grant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nacos_role: Option<String>,
+    /// The pattern `KIND/NAME` to which a Nacos role's permission is limited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub item: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct GrantQuery {
+    /// Also lists the permissions that users have through Nacos roles.
+    pub nacos_roles: bool,
 }
 
 /// The role whose clients use an access key.

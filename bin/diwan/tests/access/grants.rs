@@ -197,6 +197,54 @@ fn a_change_of_a_user_keeps_the_unnamed_role_and_rejects_an_outdated_version() {
     }
 }
 
+#[test]
+fn a_change_of_a_grant_rejects_an_outdated_version() {
+    let root = tempfile::tempdir().unwrap();
+    let node = LoginNode::start(root.path(), "config.login = true", &[]);
+    node.add_user("ann", json!({}), &[]);
+
+    for (row, holders) in ["users", "sso-groups"].into_iter().enumerate() {
+        let read_version = || node.server.get("/config/v1/grants")["rows"][row]["version"].clone();
+        let put_grant = |version: &Value, write: bool| {
+            let request =
+                format!("PUT /config/v1/{holders}/ann/grants/dev/*?expected_version={version}");
+            let body = json!({ "write": write }).to_string();
+            node.server.http(&request, &body).0
+        };
+
+        assert_eq!(put_grant(&json!(0), true), 200);
+        assert_eq!(put_grant(&json!(0), false), 409);
+
+        let first_version = read_version();
+        assert_eq!(put_grant(&first_version, false), 200);
+        assert_eq!(put_grant(&first_version, true), 409);
+        assert_eq!(put_grant(&read_version(), true), 200);
+    }
+}
+
+#[test]
+fn the_command_line_lists_the_permissions_of_nacos_roles_with_the_grants() {
+    let root = tempfile::tempdir().unwrap();
+    let node = LoginNode::start(root.path(), "config.login = true", &[]);
+    let accounts = json!({
+        "users": [{ "name": "ann", "password_hash": format!("$2a$04${}", ".".repeat(53)) }],
+        "roles": [{
+            "name": "shop",
+            "members": ["ann"],
+            "permissions": [{ "resource": "prod:*:config/shop*", "action": "rw" }],
+        }],
+    });
+    node.admin_request("POST /config/v1/import/accounts", &accounts);
+
+    let output = node.server.cli_ok(&["user", "grants"]);
+    let row = Vec::from_iter(output.lines().last().unwrap().split_whitespace());
+    assert_eq!(
+        row.join(" "),
+        "ann Nacos role shop prod/* (config/shop*) write"
+    );
+    assert_eq!(node.server.get("/config/v1/grants")["rows"], json!([]));
+}
+
 #[tokio::test]
 async fn a_grant_on_one_application_cannot_override_a_cluster_rule_in_a_configuration() {
     let root = tempfile::tempdir().unwrap();

@@ -7,8 +7,6 @@
   import GrantFields from "./GrantFields.svelte";
   import { grantKinds, m } from "./messages";
 
-  /** Grants have no version, so the form compares their permission before it saves. */
-  const EXISTS = 1;
   const PAGE_SIZE = 1000;
 
   const { grant }: { grant?: UserGrant } = $props();
@@ -18,7 +16,7 @@
     { value: true, label: m.readWrite },
   ];
 
-  const edit = new Edit<GrantForm>({
+  const edit = new Edit<GrantForm, UserGrant[]>({
     blank: { user: "", sso_group: false, kind: "namespace", namespace: "", name: "*", writes: false },
     labels: {
       user: m.holder,
@@ -32,14 +30,18 @@
       const { rows } = await get<Rows<UserGrant>>(url("/config/v1/grants", { contains: form.user, limit: PAGE_SIZE }));
       const paths = toGrants(form).map(grantPath);
       const stored = rows.filter((row) => paths.includes(grantPath(row)));
-      return stored.length ? { form: { ...form, writes: stored.some(({ writes }) => writes) }, version: EXISTS } : undefined;
+      const shown = stored.find(({ writes }) => writes) ?? stored[0];
+      return shown && { form: { ...form, writes: shown.writes }, version: shown.version, source: stored };
     },
   });
   const form = $derived(edit.form);
 
   const run = () =>
-    edit.save(async (saved) => {
-      for (const stored of toGrants(saved)) await put(grantPath(stored), { write: stored.writes });
+    edit.save(async (saved, current) => {
+      for (const target of toGrants(saved).map(grantPath)) {
+        const version = current.source?.find((row) => grantPath(row) === target)?.version ?? 0;
+        await put(url(target, { expected_version: version }), { write: saved.writes });
+      }
     });
 </script>
 
@@ -53,7 +55,7 @@
   effect={grant ? describeObjects(form) : m.grantsHint}
   command={form.user && grantCommand("grant", form)}
   {edit}
-  onopen={() => edit.start(grant && { form: toForm(grant), version: EXISTS })}
+  onopen={() => edit.start(grant && { form: toForm(grant), version: grant.version })}
   {run}
   done={m.granted(form.user)}
 >

@@ -6,7 +6,8 @@
   import GrantAction from "./GrantAction.svelte";
   import { grantKinds, m } from "./messages";
 
-  const list = pagedList<Rows<UserGrant>>("/config/v1/grants", undefined, { intervalMs: 5000 });
+  const list = pagedList<Rows<UserGrant>>("/config/v1/grants", () => ({ nacos_roles: true }), { intervalMs: 5000 });
+  const rowKey = (grant: UserGrant) => JSON.stringify([grantPath(grant), grant.nacos_role, grant.item, grant.writes && !!grant.nacos_role]);
   const columns: Column<UserGrant>[] = [
     { title: m.holder, sort: "user" },
     { title: m.objects, sort: "namespace" },
@@ -16,26 +17,30 @@
   ];
 </script>
 
-<Table label={m.grants} {list} rows={list.data?.rows} {columns} key={grantPath} search={common.search} empty={m.noGrants} emptyHint={m.grantsHint}>
+<Table label={m.grants} {list} rows={list.data?.rows} {columns} key={rowKey} search={common.search} empty={m.noGrants} emptyHint={m.grantsHint}>
   {#snippet toolbar()}<span class="push"></span><GrantAction />{/snippet}
   {#snippet row(grant)}
     {@const form = toForm(grant)}
     <td><strong>{grant.user}</strong> {#if grant.sso_group}<Badge>{m.ssoGroup}</Badge>{/if}</td>
     <td>{grantKinds[form.kind]}</td>
-    <td>{#if form.kind === "namespace"}<NamespaceBadge namespace={grant.namespace} /> /{/if} {grant.group}</td>
+    <td>{#if form.kind === "namespace"}<NamespaceBadge namespace={grant.namespace} /> /{/if} {grant.group} {grant.item ?? ""}</td>
     <td><Badge tone={grant.writes ? "info" : "neutral"}>{grant.writes ? m.readWrite : m.read}</Badge></td>
     <td class="actions">
-      <GrantAction {grant} />
-      <Action
-        small
-        danger
-        role="admin"
-        label={m.revoke}
-        effect={m.revokeEffect(grant.user, describeObjects(form))}
-        command={grantCommand("revoke", form)}
-        run={() => del(grantPath(grant))}
-        done={m.revoked}
-      />
+      {#if grant.nacos_role}
+        <Badge title={m.nacosRoleHint}>{m.nacosRole(grant.nacos_role)}</Badge>
+      {:else}
+        <GrantAction {grant} />
+        <Action
+          small
+          danger
+          role="admin"
+          label={m.revoke}
+          effect={m.revokeEffect(grant.user, describeObjects(form))}
+          command={grantCommand("revoke", form)}
+          run={() => del(grantPath(grant))}
+          done={m.revoked}
+        />
+      {/if}
     </td>
   {/snippet}
 </Table>

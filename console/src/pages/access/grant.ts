@@ -17,6 +17,9 @@ export interface GrantForm {
   writes: boolean;
 }
 
+/** The parts of a stored grant that a form sets. */
+type GrantValue = Omit<UserGrant, "version">;
+
 /** The namespaces under which the node stores the grants on other objects than configurations and services. */
 const STORED_NAMESPACES = { jobs: "@jobs", rules: "@rules", topic: "@topics", "consumer-group": "@groups" } as const;
 
@@ -25,7 +28,7 @@ export function toForm({ user, sso_group, namespace, group, writes }: UserGrant)
   return { user, sso_group, kind: kind ?? "namespace", namespace: kind ? "" : namespace, name: group, writes };
 }
 
-export function toGrants({ user, sso_group, kind, namespace, name, writes }: GrantForm): UserGrant[] {
+export function toGrants({ user, sso_group, kind, namespace, name, writes }: GrantForm): GrantValue[] {
   const grantIn = (stored: string) => ({ user, sso_group, namespace: stored, group: name, writes });
 
   if (kind === "namespace") return [grantIn(namespace)];
@@ -33,7 +36,7 @@ export function toGrants({ user, sso_group, kind, namespace, name, writes }: Gra
   return [grantIn(STORED_NAMESPACES[kind])];
 }
 
-export function grantPath({ user, sso_group, namespace, group }: UserGrant): string {
+export function grantPath({ user, sso_group, namespace, group }: GrantValue): string {
   return path`/config/v1/${sso_group ? "sso-groups" : "users"}/${user}/grants/${namespace}/${group}`;
 }
 

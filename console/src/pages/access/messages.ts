@@ -42,6 +42,8 @@ export const m = defineMessages({
     "A grant adds the right to read or change some objects, in the console, the command line and the clients.",
     "授权用于允许读取或修改部分对象，对控制台、命令行和客户端同样有效。",
   ],
+  nacosRole: [(name: string) => `Nacos role ${name}`, (name) => `Nacos 角色 ${name}`],
+  nacosRoleHint: ["Change this permission through Nacos' API for roles.", "请通过 Nacos 的角色 API 修改此权限。"],
   holderKind: ["Grant to", "授权给"],
   holder: ["User or group", "用户或用户组"],
   ssoGroup: ["Single sign-on group", "单点登录用户组"],

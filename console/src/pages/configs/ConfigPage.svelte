@@ -46,7 +46,7 @@
   {#snippet badges()}<NamespaceBadge namespace={key.namespace} /><Badge title={m.group}>{key.group}</Badge>{/snippet}
   {#snippet actions()}
     {#if resource.data?.live}
-      <DeleteAction items={[key]} ondone={() => navigate(href("configs"))} />
+      <DeleteAction items={[resource.data]} ondone={() => navigate(href("configs"))} />
       <TransferAction items={[key]} />
     {/if}
     {#if resource.data}

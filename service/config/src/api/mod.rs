@@ -6,6 +6,7 @@ mod apollo;
 mod availability;
 mod connections;
 pub mod export_format;
+mod grants;
 mod grpc;
 mod grpc_transport;
 mod load;

@@ -1,20 +1,20 @@
-//! The admin API for users, grants and access keys.
+//! The admin API for users and access keys.
 
 use axum::{Json, Router};
 use diwan_core_auth::{
-    Grant, InvalidRight, Principal, QueueKey, Role, Scope, USER_RIGHT_PREFIX, User, UserChange,
-    UserStore as _, hash_password, random_token,
+    InvalidRight, Principal, QueueKey, Role, Scope, USER_RIGHT_PREFIX, User, UserChange,
+    UserStore as _, displayed_namespace, hash_password, random_token,
 };
 use diwan_wire_admin::routes::users as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::users::{
-    self as api, MessageKey, NewSecret, PutAccessKey, PutGrant, PutMessageKey, PutUser, UserGrant,
-    UserList, UserRole,
+    self as api, MessageKey, NewSecret, PutAccessKey, PutMessageKey, PutUser, UserList, UserRole,
 };
-use diwan_wire_admin::{ApiError, ErrorCode, Reason, Revision, Rows, SortField};
+use diwan_wire_admin::{ApiError, ErrorCode, Reason, Revision};
 use tokio::task::JoinError;
 
 use super::Configuration;
+use super::grants::{list_grants, put_grant, put_sso_grant, revoke_grant, revoke_sso_grant};
 use crate::state::{Command, Key};
 
 const NAME_BYTES_MAX: usize = 64;
@@ -62,7 +62,7 @@ pub(super) async fn hash_password_in_background(password: String) -> Result<Stri
     tokio::task::spawn_blocking(move || hash_password(&password)).await
 }
 
-async fn apply_user_change(
+pub(super) async fn apply_user_change(
     configuration: &Configuration,
     call: &ApiRequest,
     change: UserChange,
@@ -79,7 +79,7 @@ pub(super) fn stored_namespace(namespace: &str) -> String {
 
 fn describe_user(name: &str, user: &User) -> api::User {
     let namespaces = user.namespaces.iter();
-    let namespaces = namespaces.map(|name| if name.is_empty() { "public" } else { name });
+    let namespaces = namespaces.map(|name| displayed_namespace(name));
 
     let grants = user.grants.iter().map(|grant| api::Grant {
         namespace: grant.namespace.clone(),
@@ -132,43 +132,6 @@ async fn list_users(configuration: Configuration, call: ApiRequest) -> Reply<Use
         access_keys: signers.map(ToOwned::to_owned).collect(),
         message_keys: keys.collect(),
     }))
-}
-
-async fn list_grants(configuration: Configuration, call: ApiRequest) -> Reply<Rows<UserGrant>> {
-    const FIELDS: [SortField<UserGrant>; 3] = [
-        ("user", |row| row.user.as_str().into()),
-        ("namespace", |row| row.namespace.as_str().into()),
-        ("group", |row| row.group.as_str().into()),
-    ];
-
-    call.extension::<Principal>()?.read(Scope::Users)?;
-    let query = call.list_query()?;
-    let stored = configuration.store.users();
-    let users = stored.all().iter();
-    let users = users.map(|(name, user)| (name, false, &user.grants));
-    let sso_groups = stored.sso_groups().iter();
-    let sso_groups = sso_groups.map(|(name, grants)| (name, true, grants));
-
-    let mut rows = Vec::new();
-    for (name, sso_group, grants) in users.chain(sso_groups) {
-        rows.extend(grants.iter().map(|grant| UserGrant {
-            user: name.clone(),
-            sso_group,
-            namespace: match &*grant.namespace {
-                "" => "public".to_owned(),
-                namespace => namespace.to_owned(),
-            },
-            group: grant.group.clone(),
-            writes: grant.writes,
-        }));
-    }
-
-    rows.retain(|row| {
-        [&row.user, &row.namespace, &row.group]
-            .iter()
-            .any(|text| query.matches(text))
-    });
-    Ok(Json(call.sorted_page(rows, &FIELDS)?.into()))
 }
 
 /// Prevents a user who is logged in from removing the last administrator. The loopback port may do
@@ -286,45 +249,6 @@ async fn remove_user(configuration: Configuration, call: ApiRequest) -> Reply<Re
     reject_removing_last_admin(&configuration, &call, call.path_parameter("name"))?;
     let command = UserChange::Remove(call.path_parameter("name").to_owned());
     apply_user_change(&configuration, &call, command).await
-}
-
-fn requested_grant(call: &ApiRequest) -> Result<Grant, ApiError> {
-    let PutGrant { write } = call.json()?;
-    Ok(Grant {
-        namespace: stored_namespace(call.path_parameter("namespace")),
-        group: call.path_parameter("group").to_owned(),
-        writes: write,
-    })
-}
-
-async fn put_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
-    let name = call.path_parameter("name").to_owned();
-    let grant = UserChange::Grant(name, requested_grant(&call)?);
-    apply_user_change(&configuration, &call, grant).await
-}
-
-async fn put_sso_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
-    let name = call.path_parameter("name").to_owned();
-    let grant = UserChange::GrantToSsoGroup(name, requested_grant(&call)?);
-    apply_user_change(&configuration, &call, grant).await
-}
-
-async fn revoke_sso_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
-    let revoke = UserChange::RevokeFromSsoGroup {
-        name: call.path_parameter("name").to_owned(),
-        namespace: stored_namespace(call.path_parameter("namespace")),
-        group: call.path_parameter("group").to_owned(),
-    };
-    apply_user_change(&configuration, &call, revoke).await
-}
-
-async fn revoke_grant(configuration: Configuration, call: ApiRequest) -> Reply<Revision> {
-    let revoke = UserChange::Revoke {
-        name: call.path_parameter("name").to_owned(),
-        namespace: stored_namespace(call.path_parameter("namespace")),
-        group: call.path_parameter("group").to_owned(),
-    };
-    apply_user_change(&configuration, &call, revoke).await
 }
 
 async fn add_access_key(configuration: Configuration, call: ApiRequest) -> Reply<NewSecret> {

@@ -79,10 +79,7 @@ impl Key {
 
     /// Returns the namespace as users name it.
     pub fn namespace_id(&self) -> &str {
-        match &*self.namespace {
-            "" => "public",
-            namespace => namespace,
-        }
+        diwan_core_auth::displayed_namespace(&self.namespace)
     }
 }
 

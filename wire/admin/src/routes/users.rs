@@ -10,7 +10,7 @@ routes! {
 
     LIST_GRANTS: Get "/config/v1/grants", Admin,
         "List the grants of all users and single sign-on groups",
-        [.sorted_list().returns::<crate::Rows<UserGrant>>()];
+        [.sorted_list().query::<GrantQuery>().returns::<crate::Rows<UserGrant>>()];
 
     LIST_ACCESS_KEYS: Get "/access-keys", Admin,
         "List the access keys of all roles",
@@ -26,7 +26,7 @@ routes! {
 
     PUT_GRANT: Put "/config/v1/users/{name}/grants/{namespace}/{group}", Admin,
         "Grant access",
-        [.body::<PutGrant>().returns::<Revision>()];
+        [.query::<VersionQuery>().body::<PutGrant>().returns::<Revision>()];
 
     REVOKE_GRANT: Delete "/config/v1/users/{name}/grants/{namespace}/{group}", Admin,
         "Revoke a grant",
@@ -34,7 +34,7 @@ routes! {
 
     PUT_SSO_GRANT: Put "/config/v1/sso-groups/{name}/grants/{namespace}/{group}", Admin,
         "Grant access to the members of a single sign-on group",
-        [.body::<PutGrant>().returns::<Revision>()];
+        [.query::<VersionQuery>().body::<PutGrant>().returns::<Revision>()];
 
     REVOKE_SSO_GRANT: Delete "/config/v1/sso-groups/{name}/grants/{namespace}/{group}", Admin,
         "Revoke a grant of a single sign-on group",

@@ -117,9 +117,25 @@ impl GrantSelection {
     }
 }
 
+fn describe_holder(grant: &UserGrant) -> String {
+    match &grant.nacos_role {
+        Some(role) => format!("Nacos role {role}"),
+        None if grant.sso_group => "SSO group".to_owned(),
+        None => "user".to_owned(),
+    }
+}
+
+fn describe_objects(grant: &UserGrant) -> String {
+    let group = format!("{}/{}", grant.namespace, grant.group);
+    match &grant.item {
+        Some(item) => format!("{group} ({item})"),
+        None => group,
+    }
+}
+
 pub(super) fn format_grants(grants: Rows<UserGrant>) -> String {
     columns!(for grant in grants.rows;
-        "NAME" => grant.user, "KIND" => if grant.sso_group { "SSO group" } else { "user" },
-        "OBJECTS" => format!("{}/{}", grant.namespace, grant.group),
+        "NAME" => grant.user, "KIND" => describe_holder(&grant),
+        "OBJECTS" => describe_objects(&grant),
         "ACCESS" => if grant.writes { "write" } else { "read" })
 }

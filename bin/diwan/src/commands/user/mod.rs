@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
 use diwan_core_terminal::{columns, read_password};
-use diwan_wire_admin::users::{PutUser, UserList, UserRole};
+use diwan_wire_admin::users::{GrantQuery, PutUser, UserList, UserRole};
 
 use super::{Result, RunCommand, mq};
 use crate::api::Api;
@@ -95,6 +95,7 @@ impl RunCommand for User {
             Command::Grants(filter) => api
                 .get(&["grants"])
                 .query(&filter.query())
+                .query(&GrantQuery { nacos_roles: true })
                 .print(grants::format_grants),
             // The hidden `user key` command is an older spelling of `mq key delete` and `mq key
             // put`.
