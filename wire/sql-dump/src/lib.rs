@@ -4,6 +4,7 @@
 //! splits one of them, and the `parse` functions read its columns and values. The readers of
 //! XXL-JOB's and Nacos' databases decide which tables they need, and have the fuzz targets.
 
+mod hidden;
 mod statements;
 mod syntax;
 mod tokens;

@@ -5,6 +5,8 @@
 
 use std::io::BufRead;
 
+use crate::hidden::HiddenInsertSearch;
+
 /// The start of a statement, which contains the name of its table.
 const HEAD_BYTES: usize = 256;
 /// A script is a `MEDIUMTEXT` of up to 16 MiB, and escapes can double it.
@@ -108,25 +110,36 @@ impl<R: BufRead> ChunkReader<R> {
         Ok(())
     }
 
-    fn skip_block_comment(&mut self) -> Result<(), DumpError> {
+    /// Skips a comment. If it contains a wanted `INSERT` and the start of another comment, it has
+    /// lost its own end.
+    fn skip_block_comment(&mut self, is_wanted: &dyn Fn(&[u8]) -> bool) -> Result<(), DumpError> {
         let line = self.line;
+        let mut search = HiddenInsertSearch::default();
         self.read_byte()?;
+
         while let Some(byte) = self.read_byte()? {
-            if byte == b'*' && self.peek()? == Some(b'/') {
-                return self.read_byte().map(drop);
+            match (byte, self.peek()?) {
+                (b'*', Some(b'/')) => return self.read_byte().map(drop),
+                (b'/', Some(b'*')) if search.has_found_insert(is_wanted) => {
+                    return Err(unclosed_error(line, "comment"));
+                }
+                _ => search.push(byte, is_wanted),
             }
         }
         Err(truncated_error(line, "this comment"))
     }
 
-    /// Appends the rest of a quoted string or name, up to a total of `bytes_max`.
+    /// Appends the rest of a quoted string or name, up to a total of `bytes_max`. Returns whether
+    /// one of its lines starts a wanted `INSERT`.
     fn read_quoted(
         &mut self,
         quote: u8,
         out: &mut Vec<u8>,
         bytes_max: usize,
-    ) -> Result<(), DumpError> {
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<bool, DumpError> {
         let line = self.line;
+        let mut search = HiddenInsertSearch::default();
         let mut is_escaped = false;
         loop {
             let buffer = self.input.fill_buf()?;
@@ -140,6 +153,7 @@ impl<R: BufRead> ChunkReader<R> {
                 let byte = buffer[length];
                 length += 1;
                 self.line += usize::from(byte == b'\n');
+                search.push(byte, is_wanted);
                 is_closed = byte == quote && !is_escaped;
                 is_escaped = byte == b'\\' && quote != b'`' && !is_escaped;
             }
@@ -148,7 +162,7 @@ impl<R: BufRead> ChunkReader<R> {
             out.extend_from_slice(&buffer[..length.min(free_bytes)]);
             self.input.consume(length);
             if is_closed {
-                return Ok(());
+                return Ok(search.has_found_insert(is_wanted));
             }
         }
     }
@@ -177,7 +191,7 @@ impl<R: BufRead> ChunkReader<R> {
             let byte = match (byte, self.peek()?) {
                 (b'#', _) | (b'-', Some(b'-')) => self.skip_line_comment().map(|()| b'\n')?,
                 (b'/', Some(b'*')) => {
-                    self.skip_block_comment()?;
+                    self.skip_block_comment(&is_wanted)?;
                     // Errors count the line breaks in the piece.
                     if !chunk.bytes.is_empty() && self.is_wanted != Some(false) {
                         let line_breaks = (self.line - line).min(SYNTAX_BYTES_MAX);
@@ -221,7 +235,18 @@ impl<R: BufRead> ChunkReader<R> {
             }
 
             match byte {
-                b'\'' | b'"' | b'`' => self.read_quoted(byte, &mut chunk.bytes, bytes_max)?,
+                b'\'' | b'"' | b'`' => {
+                    let hides_insert =
+                        self.read_quoted(byte, &mut chunk.bytes, bytes_max, &is_wanted)?;
+                    // A wanted value can itself be an SQL script, and the caller parses its row.
+                    let is_value = || {
+                        (chunk.is_row || is_insert(&chunk.bytes) || is_update(&chunk.bytes))
+                            && self.is_wanted.unwrap_or_else(|| is_wanted(&chunk.bytes))
+                    };
+                    if hides_insert && !is_value() {
+                        return Err(unclosed_error(line, "quote"));
+                    }
+                }
                 b'(' => depth += 1,
                 b')' => depth = depth.saturating_sub(1),
                 _ => {}
@@ -281,6 +306,16 @@ impl RecentWords {
 fn is_insert(statement: &[u8]) -> bool {
     let start = statement.get(..6).unwrap_or_default();
     start.eq_ignore_ascii_case(b"insert") || start.eq_ignore_ascii_case(b"replac")
+}
+
+fn is_update(statement: &[u8]) -> bool {
+    let start = statement.get(..6).unwrap_or_default();
+    start.eq_ignore_ascii_case(b"update")
+}
+
+fn unclosed_error(line: usize, construct: &str) -> DumpError {
+    let reason = format!("a {construct} on this line is not closed before the next INSERT");
+    DumpError::Invalid(line, reason)
 }
 
 fn truncated_error(line: usize, location: &str) -> DumpError {

@@ -54,6 +54,7 @@ const IGNORED_VERBS: [&str; 23] = [
     "stop",
     "unlock",
 ];
+const VERBS_WITHOUT_PARENTHESES: [&str; 6] = ["begin", "commit", "lock", "start", "unlock", "use"];
 /// Settings with which a backslash in a string is not an escape.
 const LITERAL_BACKSLASH_SETTINGS: [&str; 2] =
     ["no_backslash_escapes", "standard_conforming_strings"];
@@ -127,15 +128,35 @@ fn read_head(statement: &[u8]) -> Option<Head> {
 
 /// Returns whether rows for Nacos follow the start of a statement that is otherwise ignored.
 fn contains_insert(mut tokens: Tokens) -> bool {
+    let is_nacos_table = |name: &str| Table::from_name(name).is_some();
+
     while tokens.next().is_some() {
+        let mut rest = tokens.clone();
         if tokens.clone().accept_word(&["insert", "replace"])
-            && parse_head(&mut tokens.clone())
-                .is_some_and(|head| Table::from_name(&head.table).is_some())
+            && parse_head(&mut tokens.clone()).is_some_and(|head| is_nacos_table(&head.table))
+        {
+            return true;
+        }
+
+        // The verb itself may be corrupt.
+        if rest.accept_word(&["into"])
+            && parse_name(&mut rest).is_some_and(|name| is_nacos_table(&name))
+            && (rest.accept_word(&["values"]) || rest.accept_symbol('('))
         {
             return true;
         }
     }
     false
+}
+
+/// Returns whether a statement continues with rows whose `INSERT` is missing.
+fn contains_rows(statement: &str) -> bool {
+    let starts_row = |line: &str| {
+        let values = line.trim_start().strip_prefix('(').unwrap_or_default();
+        values.starts_with(|first: char| first.is_ascii_digit() || first == '\'')
+    };
+    let has_no_parentheses = Tokens::new(statement).accept_word(&VERBS_WITHOUT_PARENTHESES);
+    has_no_parentheses && statement.contains('(') || statement.lines().any(starts_row)
 }
 
 #[derive(Default)]
@@ -213,12 +234,12 @@ impl Script {
         let invalid = |reason: &str| DumpError::Invalid(chunk.line, reason.to_owned()).into();
 
         // One `DELIMITER` precedes the routines, and another follows them.
-        let delimiter_count = statement
-            .split_whitespace()
-            .filter(|word| *word == "delimiter")
-            .count();
+        let is_delimiter = |line: &&str| line.split_whitespace().next() == Some("delimiter");
+        let delimiter_count = statement.lines().filter(is_delimiter).count();
         if delimiter_count > 0 {
             self.is_in_routine ^= delimiter_count % 2 == 1;
+        } else if !self.is_in_routine && contains_rows(&statement) {
+            return Err(missing_insert_error(chunk));
         } else if tokens.accept_word(&["use"]) {
             let name = statement["use".len()..].trim().trim_matches(['`', '"']);
             name.clone_into(&mut self.current_database);
@@ -288,7 +309,12 @@ impl Script {
 }
 
 fn missing_semicolon_error(chunk: &Chunk) -> SourceError {
-    let reason = "this statement has no semicolon before the next INSERT";
+    let reason = "this statement has no semicolon before the next INSERT, or is a corrupt INSERT";
+    DumpError::Invalid(chunk.line, reason.to_owned()).into()
+}
+
+fn missing_insert_error(chunk: &Chunk) -> SourceError {
+    let reason = "rows follow this statement without an INSERT";
     DumpError::Invalid(chunk.line, reason.to_owned()).into()
 }
 
@@ -313,6 +339,9 @@ impl Statement<'_> {
         parse_head(&mut tokens);
         if contains_insert(tokens.clone()) {
             return Err(missing_semicolon_error(self.chunk));
+        }
+        if contains_rows(&text) {
+            return Err(missing_insert_error(self.chunk));
         }
 
         if verb == Verb::Clear {

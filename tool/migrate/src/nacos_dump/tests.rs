@@ -205,6 +205,33 @@ fn a_statement_that_would_lose_or_change_rows_names_its_line() {
         ),
         (format!("DROP TABLE other\n{INSERT} {row};"), "no semicolon"),
         (
+            format!("LOCK TABLES config_info WRITE {row};"),
+            "without an INSERT",
+        ),
+        (format!("TRUNCATE config_info\n{row};"), "without an INSERT"),
+        (
+            format!("/*!40000 ALTER TABLE a\n{INSERT} {row};\n/*!40000 ALTER TABLE a */;"),
+            "comment on this line",
+        ),
+        (
+            format!(
+                "INSERT INTO other VALUES ('it's');\n{INSERT} {row};\nINSERT INTO other VALUES ('it's');"
+            ),
+            "quote on this line",
+        ),
+        (
+            format!("LOCK TABLES `a WRITE;\n{INSERT} {row};\nLOCK TABLES a` WRITE;"),
+            "quote on this line",
+        ),
+        (
+            format!("SET @a = ' delimiter '; FETCH {row};"),
+            "not a statement",
+        ),
+        (
+            format!("DELIMITER ;; SERT INTO config_info VALUES {row};"),
+            "no semicolon",
+        ),
+        (
             "SET sql_mode='NO_BACKSLASH_ESCAPES';".to_owned(),
             "backslash",
         ),
@@ -235,6 +262,13 @@ fn routines_are_skipped_and_a_dropped_database_loses_its_rows() {
          INSERT INTO other VALUES ('insert into x');\n{INSERT} ('new','g','','2');"
     );
     assert_eq!(live_contents(&dump), [("new".to_owned(), "2".to_owned())]);
+}
+
+#[test]
+fn a_value_and_a_closed_comment_may_contain_an_insert() {
+    let script = "BEGIN;\nINSERT INTO users VALUES (1);";
+    let dump = format!("/*\n{INSERT} ('old','g','','1');\n*/\n{INSERT} ('a','g','','{script}');");
+    assert_eq!(live_contents(&dump), [("a".to_owned(), script.to_owned())]);
 }
 
 #[test]
