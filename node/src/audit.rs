@@ -21,11 +21,12 @@ use diwan_core_auth::Principal;
 use diwan_service_role::ChangeFailed;
 use diwan_storage_runtime::NodeClock;
 use diwan_wire_admin::ListQuery;
-use diwan_wire_admin::node::{AuditEntry, AuditLog};
+use diwan_wire_admin::node::{AuditAction, AuditEntry, AuditLog};
 use diwan_wire_nacos::Parameters;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
+use super::admin::changes::details::{describe_with_details, has_details};
 use super::local_user::connection_owner_name;
 
 /// Size at which the audit file is rotated. Rotation overwrites the previously rotated file.
@@ -251,6 +252,20 @@ impl Audit {
         // The URI of an HTTP/2 request also has the scheme and the host.
         let target = request.uri().path_and_query();
         let what = target.map(ToString::to_string).unwrap_or_default();
+        if !has_details(request.method(), request.uri()) || what.len() > PATH_CHARS_MAX {
+            return self
+                .run_and_record(from, request, what, true, handler)
+                .await;
+        }
+
+        let (mut parts, body) = request.into_parts();
+        let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
+            return StatusCode::PAYLOAD_TOO_LARGE.into_response();
+        };
+        if let Some(action) = describe_with_details(&parts.uri, &body) {
+            parts.extensions.insert(Arc::new(action));
+        }
+        let request = Request::from_parts(parts, Body::from(body));
         self.run_and_record(from, request, what, true, handler)
             .await
     }
@@ -334,6 +349,14 @@ impl Audit {
     ) -> Response {
         let method = request.method().to_string();
         let what: String = what.chars().take(PATH_CHARS_MAX).collect();
+        let action = request.extensions().get::<Arc<AuditAction>>().cloned();
+        let build_entry = |who, outcome| AuditEntry {
+            action: action.as_deref().map(|AuditAction { en, zh }| AuditAction {
+                en: en.clone(),
+                zh: zh.clone(),
+            }),
+            ..self.build_entry(who, from, &method, &what, outcome)
+        };
 
         let user =
             |extensions: &Extensions| Some(extensions.get::<Principal>()?.name()?.to_owned());
@@ -346,12 +369,7 @@ impl Audit {
 
         // A disconnect is recorded only for a known user, because an anonymous request might have
         // been rejected.
-        let pending_entry = who.map(|who| {
-            (
-                self.clone(),
-                self.build_entry(Some(who), from, &method, &what, StatusCode::OK),
-            )
-        });
+        let pending_entry = who.map(|who| (self.clone(), build_entry(Some(who), StatusCode::OK)));
         // If the client disconnects, this future is dropped and the guard records the entry.
         // Otherwise the guard is disarmed.
         let mut guard = PendingChangeGuard(pending_entry);
@@ -378,7 +396,7 @@ impl Audit {
             Some(ChangeFailed) => StatusCode::CONFLICT,
             None => response.status(),
         };
-        let entry = self.build_entry(who, from, &method, &what, outcome);
+        let entry = build_entry(who, outcome);
         let audit = self.clone();
         let written =
             tokio::task::spawn_blocking(move || audit.record_entry(&entry, should_sync)).await;

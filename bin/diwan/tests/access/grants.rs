@@ -220,6 +220,12 @@ fn a_change_of_a_grant_rejects_an_outdated_version() {
         assert_eq!(put_grant(&first_version, true), 409);
         assert_eq!(put_grant(&read_version(), true), 200);
     }
+
+    let audit = node.server.cli_ok(&["audit"]);
+    assert!(
+        audit.contains("Grant ann read access to the namespace dev/*"),
+        "{audit}"
+    );
 }
 
 #[test]

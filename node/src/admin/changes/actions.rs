@@ -26,6 +26,7 @@ pub(super) fn describe_request(method: &str, request: &str) -> Option<AuditActio
 
         let mut values = match_request(pattern, target, &parameters)?;
         add_nacos_names(&mut values);
+        add_granted_objects(&mut values);
 
         // Other routes ignore these parameters, and do make their change.
         let is_set = |name| parameters.get(name).is_some_and(|flag| flag == "true");
@@ -58,8 +59,11 @@ fn match_request<'a>(
     target: &str,
     parameters: &Values<'a>,
 ) -> Option<Values<'a>> {
-    let (pattern, required_parameter) = pattern.split_once('?').unwrap_or((pattern, ""));
-    if !required_parameter.is_empty() && !parameters.contains_key(required_parameter) {
+    let (pattern, required) = pattern.split_once('?').unwrap_or((pattern, ""));
+    if !required
+        .split_terminator('&')
+        .all(|name| parameters.contains_key(name))
+    {
         return None;
     }
 
@@ -108,6 +112,31 @@ fn add_nacos_names(values: &mut Values<'_>) {
     values.insert("space", namespace.clone());
     let service_name = format!("{namespace}/{group}/{service}");
     values.entry("service").or_insert(service_name);
+}
+
+/// Adds `{objects}` and its Chinese form `{objects_zh}`, which name the objects of a grant.
+fn add_granted_objects(values: &mut Values<'_>) {
+    let (Some(namespace), Some(name)) = (values.get("namespace"), values.get("group")) else {
+        return;
+    };
+
+    let [english, chinese] = match namespace.as_str() {
+        "@jobs" => [format!("the jobs of {name}"), format!("应用 {name} 的任务")],
+        "@rules" => [
+            format!("the rules of {name}"),
+            format!("应用 {name} 的规则"),
+        ],
+        "@topics" => [format!("the topic {name}"), format!("主题 {name}")],
+        "@groups" => [
+            format!("the consumer group {name}"),
+            format!("消费者组 {name}"),
+        ],
+        _ => [
+            format!("the namespace {namespace}/{name}"),
+            format!("命名空间 {namespace}/{name}"),
+        ],
+    };
+    values.extend([("objects", english), ("objects_zh", chinese)]);
 }
 
 /// Replaces each `{name}` of a template. A missing value is left out.

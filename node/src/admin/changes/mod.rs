@@ -3,6 +3,7 @@
 //! Each node stores the changes that it has received, so a request reads the logs of all nodes.
 
 mod actions;
+pub(crate) mod details;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -181,7 +182,8 @@ fn merge_changes(
     let count = merged.changes.len();
     merged.changes.truncate(count.saturating_sub(query.offset));
     merged.changes.drain(..count.saturating_sub(query.end()));
-    for change in &mut merged.changes {
+    let undescribed = merged.changes.iter_mut();
+    for change in undescribed.filter(|change| change.action.is_none()) {
         change.action = actions::describe_request(&change.method, &change.what);
     }
 
