@@ -1,6 +1,6 @@
 //! Tests of protected namespaces and of versions in the state machine.
 
-use diwan_service_config::state::{About, Command, Configs, Publish, Rejection};
+use diwan_service_config::state::{About, Approvals, Command, Configs, Publish, Rejection};
 use diwan_storage_service_host::Service as _;
 
 use crate::releases::{TestLog, test_key};
@@ -42,6 +42,17 @@ fn protected_log() -> TestLog {
     };
     log.apply(protect).unwrap();
     log
+}
+
+#[test]
+fn the_protection_of_public_covers_its_other_spellings() {
+    for (protected, other) in [("", "PUBLIC"), ("Public", "")] {
+        let approvals = Approvals {
+            protected: [protected.to_owned()].into(),
+            ..Approvals::default()
+        };
+        assert!(approvals.protects(other) && !approvals.protects("dev"));
+    }
 }
 
 #[test]

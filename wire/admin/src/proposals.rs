@@ -49,7 +49,7 @@ pub struct Proposal {
     pub state: ProposalState,
     pub decided_by: Option<String>,
     pub decided_ms: Option<u64>,
-    /// The effects of an approval. Only a pending proposal that is read alone has them.
+    /// The effects on the current configuration. Lists and decided proposals have none.
     pub differences: Vec<ProposedDifference>,
 }
 

@@ -135,6 +135,8 @@ fn a_second_user_reviews_and_approves_a_proposal() {
     );
     let publish = propose(&put);
     let promote = propose("rollout prod/g/d --all");
+    std::fs::write(&file, "fourth\n").unwrap();
+    let competing = propose(&put);
     assert_eq!(live()["content"], "second\n");
 
     let review = run("bob", &format!("proposal show {publish}"), true, "third");
@@ -168,6 +170,13 @@ fn a_second_user_reviews_and_approves_a_proposal() {
         "changed in the meantime",
     );
     run("bob", "proposal list", true, "outdated");
+    run("ann", &format!("proposal show {competing}"), true, "fourth");
+    run(
+        "ann",
+        &format!("proposal reject {competing}"),
+        true,
+        "Rejected",
+    );
     run(
         "ann",
         &format!("proposal reject {promote}"),

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::client::{Client, Headers, Response, grpc_frame, next_chunk};
 use super::node::{ALL_LOGINS, BEARER_TOKEN, JOB_TOKEN, LoginNode, PASSWORD};
 use super::node::{apollo_signature, bearer_auth};
-use super::table::{Row, documented_ports, permission_rows, read_repository_file};
+use super::table::{Row, documented_ports, permission_rows};
 
 /// The callers that each permission accepts. All others must be rejected.
 fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'static str> {

@@ -9,7 +9,7 @@ use diwan_wire_rocketmq::codes::response::{NO_PERMISSION, REQUEST_CODE_NOT_SUPPO
 use diwan_wire_rocketmq::proto::{self, Code, StatusResponse};
 use prost::Message as _;
 
-use super::client::{grpc_frame, next_chunk};
+use super::client::grpc_frame;
 use super::node::{PASSWORD, hmac_sha1};
 use super::permissions::Fixture;
 use super::table::{permission_rows, read_repository_file};

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use diwan_core_auth::displayed_namespace;
 use diwan_storage_log::LogTime;
 use diwan_storage_service_host::{Context, Output, Service as _};
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,26 @@ impl Proposal {
     /// # Errors
     /// The command cannot be applied to `item`.
     pub fn preview(&self, item: Option<Arc<Item>>) -> Result<Arc<Item>, Rejection> {
+        self.apply_to_copy(self.command(), item)
+    }
+
+    /// Like [`Self::preview`], but ignores the version that the author has seen.
+    ///
+    /// # Errors
+    /// The command cannot be applied to `item`.
+    pub fn preview_outdated(&self, item: Option<Arc<Item>>) -> Result<Arc<Item>, Rejection> {
+        let mut command = self.command().innermost().clone();
+        if let Command::Publish(publish) = &mut command {
+            publish.expected_md5 = None;
+        }
+        self.apply_to_copy(command, item)
+    }
+
+    fn apply_to_copy(
+        &self,
+        command: Command,
+        item: Option<Arc<Item>>,
+    ) -> Result<Arc<Item>, Rejection> {
         let items = BTreeMap::from_iter(item.map(|item| (self.key.clone(), item)));
         let mut copy = Configs {
             items: Arc::new(items),
@@ -85,7 +106,7 @@ impl Proposal {
             version: Configs::version(),
         };
 
-        copy.execute(context, self.command(), &mut Output::default())?;
+        copy.execute(context, command, &mut Output::default())?;
         Ok(copy.item(&self.key).cloned().unwrap_or_default())
     }
 }
@@ -95,7 +116,8 @@ impl Approvals {
     /// Apollo's clients ignore the case of letters.
     pub fn protects(&self, namespace: &str) -> bool {
         let mut protected = self.protected.iter();
-        protected.any(|protected| protected.eq_ignore_ascii_case(namespace))
+        let namespace = displayed_namespace(namespace);
+        protected.any(|protected| displayed_namespace(protected).eq_ignore_ascii_case(namespace))
     }
 
     /// Fails if `command` would change a protected namespace without an approval.

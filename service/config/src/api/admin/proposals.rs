@@ -152,8 +152,13 @@ pub(super) async fn read_proposal(
     let item = configuration.item(&key);
 
     let mut description = describe_proposal(id, &proposal, item.as_deref());
-    if description.state == ProposalState::Pending {
-        let after = proposal.preview(item.clone()).map_err(ApiError::internal)?;
+    let after = match description.state {
+        ProposalState::Pending => Some(proposal.preview(item.clone()).map_err(ApiError::internal)?),
+        // The author needs the content to propose the change again.
+        ProposalState::Outdated => proposal.preview_outdated(item.clone()).ok(),
+        ProposalState::Approved | ProposalState::Rejected => None,
+    };
+    if let Some(after) = after {
         description.differences = list_differences(&item.unwrap_or_default(), &after);
     }
     Ok(Json(description))
