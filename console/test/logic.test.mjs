@@ -26,10 +26,28 @@ test("multi-line fields are merged line by line", () => {
     ["abcd", "aMcd", "aTcD", "aMcD", true],
     ["abc", "ac", "aBc", "ac", true],
     ["abc", "aBc", "", "aBc", true],
+    ["abc", "Axbc", "aBC", "AxBC", false],
+    ["abc", "aBC", "Axbc", "AxBC", false],
+    ["abc", "bc", "aBxC", "BxC", false],
+    ["abc", "axbc", "ABC", "AxBC", false],
+    ["ab", "axb", "axB", "axB", false],
+    ["abc", "Mxbc", "TBC", "MxBC", true],
   ];
   const text = (letters) => [...letters].join("\n");
   for (const [base, mine, theirs, value, overlaps] of cases) {
     assert.deepEqual(mergeText(text(base), text(mine), text(theirs)), { value: text(value), overlaps }, `${base} ${mine} ${theirs}`);
+  }
+});
+
+test("a merge tells neighbouring settings apart by their names", () => {
+  const cases = [
+    ["host:a port:1 user:u", "host:b tls:on port:1 user:u", "host:a port:2 user:v", "host:b tls:on port:2 user:v", false],
+    ["host=a port=1 user=u", "host=a port=3 user=u", "host=a port=2 tls=on user=v", "host=a port=3 tls=on user=v", true],
+    ["host:a port:1", "host:b port:1", "tls:on host:a port:2 user:v", "tls:on host:b port:2 user:v", false],
+  ];
+  const text = (words) => words.replaceAll(" ", "\n");
+  for (const [base, mine, theirs, value, overlaps] of cases) {
+    assert.deepEqual(mergeText(text(base), text(mine), text(theirs)), { value: text(value), overlaps }, mine);
   }
 });
 

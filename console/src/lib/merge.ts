@@ -9,6 +9,13 @@ export interface Merged<T> {
   overlaps: boolean;
 }
 
+/** The replacement of the base's lines from `start` up to `end`. An insertion has an empty range. */
+interface Hunk {
+  start: number;
+  end: number;
+  lines: string[];
+}
+
 export const isSame = (left: unknown, right: unknown) => JSON.stringify(left) === JSON.stringify(right);
 
 function mergeValue<T>(base: T, mine: T, theirs: T): Merged<T> {
@@ -47,44 +54,64 @@ function keptLines(base: string[], changed: string[]): Map<number, number> {
   return kept;
 }
 
-/** Merges the lines between two lines that both sides have kept. */
-function mergeBlock(base: string[], mine: string[], theirs: string[]): Merged<string[]> {
-  const merged = mergeValue(base, mine, theirs);
-  if (!merged.overlaps) return merged;
-
-  // Lines that a side has only added before or after the block do not touch the other side's change.
-  for (const [adding, other] of [[theirs, mine], [mine, theirs]] as const) {
-    if (isSame(adding.slice(adding.length - base.length), base)) {
-      return { value: [...adding.slice(0, adding.length - base.length), ...other], overlaps: false };
-    }
-    if (isSame(adding.slice(0, base.length), base)) return { value: [...other, ...adding.slice(base.length)], overlaps: false };
+/** Returns the ranges of `base` that `changed` does not keep, each with its replacement. Lines are compared by `keyOf`. */
+function hunksBy(base: string[], changed: string[], keyOf: (line: string) => string): Hunk[] {
+  const kept = keptLines(base.map(keyOf), changed.map(keyOf)).set(base.length, changed.length);
+  const hunks: Hunk[] = [];
+  let start = 0;
+  let from = 0;
+  for (const [end, to] of [...kept].sort(([left], [right]) => left - right)) {
+    if (start < end || from < to) hunks.push({ start, end, lines: changed.slice(from, to) });
+    if (base[end] !== changed[to]) hunks.push({ start: end, end: end + 1, lines: changed.slice(to, to + 1) });
+    start = end + 1;
+    from = to + 1;
   }
+  return hunks;
+}
 
-  // Both sides have edited lines in place, such as neighbouring settings.
-  if (mine.length !== base.length || theirs.length !== base.length) return merged;
-  const lines = base.map((line, index) => mergeValue(line, mine[index] ?? "", theirs[index] ?? ""));
-  return { value: lines.map((line) => line.value), overlaps: lines.some((line) => line.overlaps) };
+/** Returns the changes in pieces that are as small as possible, so that changes of neighbouring settings do not overlap. */
+function hunksOf(base: string[], changed: string[]): Hunk[] {
+  const settingOf = (line: string) => line.replace(/[:=].*/s, "");
+  const bySetting = hunksBy(base, changed, (line) => line).flatMap(({ start, end, lines }) =>
+    hunksBy(base.slice(start, end), lines, settingOf).map((part) => ({ ...part, start: start + part.start, end: start + part.end })),
+  );
+
+  return bySetting.flatMap((hunk) => {
+    const isEditedInPlace = hunk.lines.length === hunk.end - hunk.start;
+    return isEditedInPlace ? hunk.lines.map((line, index) => ({ start: hunk.start + index, end: hunk.start + index + 1, lines: [line] })) : [hunk];
+  });
+}
+
+/** Returns the lines of `base` from `start` to `end` after the hunks, which must be sorted and lie in that range. */
+function applyHunks(base: string[], start: number, end: number, hunks: Hunk[]): string[] {
+  const changed = hunks.flatMap((hunk, index) => [...base.slice(hunks[index - 1]?.end ?? start, hunk.start), ...hunk.lines]);
+  return [...changed, ...base.slice(hunks.at(-1)?.end ?? start, end)];
 }
 
 export function mergeText(baseText: string, myText: string, theirText: string): Merged<string> {
   const split = (text: string) => (text ? text.split("\n") : []);
   const base = split(baseText);
-  const mine = split(myText);
-  const theirs = split(theirText);
-  const keptByMe = keptLines(base, mine).set(base.length, mine.length);
-  const keptByThem = keptLines(base, theirs).set(base.length, theirs.length);
+  const mine = new Set(hunksOf(base, split(myText)));
+  const hunks = [...hunksOf(base, split(theirText)), ...mine].sort((left, right) => left.start - right.start || left.end - right.end);
 
-  const blocks: Merged<string[]>[] = [];
-  let next = { base: 0, mine: 0, theirs: 0 };
-  for (let index = 0; index <= base.length; index++) {
-    const myIndex = keptByMe.get(index);
-    const theirIndex = keptByThem.get(index);
-    if (myIndex === undefined || theirIndex === undefined) continue;
-    blocks.push(mergeBlock(base.slice(next.base, index), mine.slice(next.mine, myIndex), theirs.slice(next.theirs, theirIndex)));
-    blocks.push({ value: base.slice(index, index + 1), overlaps: false });
-    next = { base: index + 1, mine: myIndex + 1, theirs: theirIndex + 1 };
+  // A block has the hunks that share a line of the base. Both sides' identical insertions also form one block.
+  const blocks: { start: number; end: number; hunks: Hunk[] }[] = [];
+  for (const hunk of hunks) {
+    const last = blocks.at(-1);
+    if (last && (hunk.start < last.end || isSame(last.hunks, [hunk]))) {
+      last.end = Math.max(last.end, hunk.end);
+      last.hunks.push(hunk);
+    } else {
+      blocks.push({ start: hunk.start, end: hunk.end, hunks: [hunk] });
+    }
   }
-  return { value: blocks.flatMap((block) => block.value).join("\n"), overlaps: blocks.some((block) => block.overlaps) };
+
+  const merged = blocks.map(({ start, end, hunks }) => {
+    const side = (isMine: boolean) => applyHunks(base, start, end, hunks.filter((hunk) => mine.has(hunk) === isMine));
+    const { value, overlaps } = mergeValue(base.slice(start, end), side(true), side(false));
+    return { start, end, lines: value, overlaps };
+  });
+  return { value: applyHunks(base, 0, base.length, merged).join("\n"), overlaps: merged.some((block) => block.overlaps) };
 }
 
 /** Merges field by field, and the fields in `multiline` line by line. */
