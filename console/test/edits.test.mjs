@@ -187,6 +187,9 @@ test("an object that was created or deleted meanwhile is a conflict", async (pag
   await save(dialog);
   await shows(dialog, t("An object with this name already exists.…"));
   assert.equal((await node.get(target)).config.write_queues, 2);
+  await dialog.getByLabel(t("Name")).fill("another");
+  await dialog.getByRole("alert").waitFor({ state: "detached" });
+  await dialog.getByLabel(t("Name")).fill(`new-${language}`);
   await dialog.getByRole("button", { name: t("Continue and replace it") }).click();
   await submit(dialog);
   assert.equal((await node.get(target)).config.write_queues, 8);
@@ -224,6 +227,32 @@ test("a configuration merges concurrent changes of its content and its tags", as
   await submit(dialog);
   const { content, about } = (await node.get(item(name))).live;
   assert.deepEqual([content, about.tags], ["a: 2\nb: 3\n", "theirs"]);
+});
+
+testOnce("a deleted configuration is created again from the whole input", async (page) => {
+  await node.api("PUT", item("gone.yaml"), { content: "a: 1\nb: 1\n", type: "yaml", tags: "kept" });
+  await open(page, "/configs/public/DEFAULT_GROUP/gone.yaml/edit");
+  await page.getByLabel("Description").fill("mine");
+  await node.api("DELETE", item("gone.yaml"));
+  await page.getByRole("button", { name: "Continue and create it again" }).click();
+  await submit(await openDialog(page, "Review and publish"));
+  const { content, about } = (await node.get(item("gone.yaml"))).live;
+  assert.deepEqual([content, about.tags, about.description], ["a: 1\nb: 1\n", "kept", "mine"]);
+});
+
+testOnce("another name withdraws the consent to replace a configuration", async (page) => {
+  await node.api("PUT", item("taken"), { content: "theirs" });
+  await open(page, "/configs/new");
+  await page.getByLabel("Data ID").fill("taken");
+  await fillEditor(page, "Content", "mine");
+  const dialog = await openDialog(page, "Review and publish");
+  await save(dialog);
+  await dialog.getByRole("button", { name: "Continue and replace it" }).click();
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+
+  await page.getByLabel("Data ID").fill("free");
+  await submit(await openDialog(page, "Review and publish"));
+  assert.deepEqual([(await node.get(item("taken"))).live.content, (await node.get(item("free"))).live.content], ["theirs", "mine"]);
 });
 
 test("Escape asks before it discards input, and Tab indents in an editor", async (page, t) => {

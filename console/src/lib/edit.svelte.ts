@@ -19,9 +19,11 @@ export interface EditOptions<Form, Source> {
   blank: Form;
   /** Reads the object that `form` names. If it does not exist, this returns nothing or fails with 404. */
   read: (form: Form, base: Stored<Form, Source>) => Promise<Stored<Form, Source> | undefined>;
+  /** Returns the input that names a new object. The default is the field `name`. */
+  nameOf?: (form: Form) => unknown;
   /** The fields that are merged line by line. */
   multiline?: (keyof Form)[];
-  /** The label of each field in the view of a conflict, optionally with the messages for its values. */
+  /** The label of each field in the view of a conflict, optionally with the messages for its values or a function that formats them. */
   labels?: { [Name in keyof Form]?: string | [string, object] };
 }
 
@@ -49,8 +51,9 @@ const copyOf = <T>(form: T) => structuredClone($state.snapshot(form)) as T;
 
 export class Edit<Form extends object, Source = undefined> implements EditState {
   form: Form;
-  /** The stored object that the user has seen. */
-  base: Stored<Form, Source>;
+  #base: Stored<Form, Source>;
+  /** The name of a new object that turned out to exist, and the base from before the user agreed to replace that object. */
+  #taken: { name: unknown; base: Stored<Form, Source> } | undefined = $state.raw();
   isReady = $state(true);
   loadError: unknown = $state.raw();
   #theirs: Stored<Form, Source> | undefined = $state.raw();
@@ -61,7 +64,26 @@ export class Edit<Form extends object, Source = undefined> implements EditState 
   constructor(options: EditOptions<Form, Source>) {
     this.#options = options;
     this.form = $state(copyOf(options.blank));
-    this.base = $state.raw({ form: options.blank, version: 0 });
+    this.#base = $state.raw({ form: options.blank, version: 0 });
+  }
+
+  /** The stored object that the user has seen. */
+  get base(): Stored<Form, Source> {
+    return this.#taken && this.#isRenamed ? this.#taken.base : this.#base;
+  }
+
+  set base(stored: Stored<Form, Source>) {
+    this.#base = stored;
+    this.#taken = undefined;
+  }
+
+  /** True if the user has chosen another name since the conflict with an existing object, which then no longer applies. */
+  get #isRenamed(): boolean {
+    return !!this.#taken && !isSame(this.#taken.name, this.#nameOf(this.form));
+  }
+
+  #nameOf(form: Form): unknown {
+    return this.#options.nameOf ? this.#options.nameOf(form) : (form as { name?: string }).name;
   }
 
   /** Starts from an object that the page already has. Without one, the form creates an object. */
@@ -92,8 +114,11 @@ export class Edit<Form extends object, Source = undefined> implements EditState 
   }
 
   /** Records a conflict if `current` is not the object that the user has seen. Returns whether there is one. */
-  compareWith(current: Stored<Form, Source>): boolean {
-    const isSeen = current.version === this.base.version && (current.version === 0 || isSame(current.form, this.base.form));
+  compareWith(current: Stored<Form, Source>, name = this.#nameOf(this.form)): boolean {
+    const { base } = this;
+    const isSeen = current.version === base.version && (current.version === 0 || isSame(current.form, base.form));
+    this.#base = base;
+    if (base.version === 0) this.#taken = isSeen ? undefined : { name, base };
     this.#theirs = isSeen ? undefined : current;
     return !isSeen;
   }
@@ -101,14 +126,15 @@ export class Edit<Form extends object, Source = undefined> implements EditState 
   /** Calls `write` unless the object has changed. `write` must send `version`, so that the node also detects a later change. */
   async save<Result>(write: (form: Form, current: Stored<Form, Source>) => Promise<Result>): Promise<Result> {
     const form = copyOf(this.form);
+    const name = this.#nameOf(form);
     const current = await this.#read(form);
-    if (this.compareWith(current)) throw new RequestError(409, { reason: "edit_conflict" });
+    if (this.compareWith(current, name)) throw new RequestError(409, { reason: "edit_conflict" });
 
     try {
       return await write(form, current);
     } catch (error) {
       const isConflict = error instanceof RequestError && (error.reason === "edit_conflict" || error.reason === "already_exists");
-      if (isConflict) this.compareWith(await this.#read(form));
+      if (isConflict) this.compareWith(await this.#read(form), name);
       throw error;
     }
   }
@@ -122,7 +148,7 @@ export class Edit<Form extends object, Source = undefined> implements EditState 
 
   get conflict(): Conflict | undefined {
     const theirs = this.#theirs;
-    if (!theirs) return undefined;
+    if (!theirs || this.#isRenamed) return undefined;
     if (theirs.version === 0) return { kind: "deleted", before: "", after: "", overlaps: false };
     if (this.base.version === 0) return { kind: "created", before: "", after: this.#describe(theirs.form), overlaps: true };
 
@@ -133,8 +159,11 @@ export class Edit<Form extends object, Source = undefined> implements EditState 
   resume(): void {
     const theirs = this.#theirs;
     if (!theirs) return;
-    if (this.base.version !== 0) this.form = copyOf(mergeForms(this.base.form, this.form, theirs.form, this.#options.multiline).value);
-    this.base = theirs;
+
+    // An object that was created or deleted has no change to merge, so the whole input is kept.
+    const wasChanged = this.base.version !== 0 && theirs.version !== 0;
+    if (wasChanged) this.form = copyOf(mergeForms(this.base.form, this.form, theirs.form, this.#options.multiline).value);
+    this.#base = theirs;
     this.#theirs = undefined;
   }
 
@@ -149,7 +178,9 @@ export class Edit<Form extends object, Source = undefined> implements EditState 
     const lines = names.map((name) => {
       const label: string | [string, object] = labels?.[name] ?? name;
       const value = formatValue(form[name]);
-      return typeof label === "string" ? `${label}: ${value}` : `${label[0]}: ${translate(label[1], value)}`;
+      if (typeof label === "string") return `${label}: ${value}`;
+      const [title, values] = label;
+      return `${title}: ${typeof values === "function" ? values(form[name]) : translate(values, value)}`;
     });
     return [lines.join("\n"), ...multiline.map((name) => form[name])].filter(Boolean).join("\n\n");
   }

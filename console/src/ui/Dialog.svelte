@@ -82,7 +82,8 @@
       close();
       ondone?.(result);
     } catch (thrown) {
-      error = thrown;
+      // The view of the conflict replaces the error, which must not appear once the conflict is resolved.
+      if (!(props.edit?.conflict && thrown instanceof RequestError && thrown.status === 409)) error = thrown;
       learnProtection(thrown);
       // The conflict is at the top of a form that may be longer than the dialog.
       if (props.edit?.conflict) element?.querySelector(".body")?.scrollTo(0, 0);
@@ -119,7 +120,7 @@
           <div class="stack command"><span class="muted small">{m.command}</span><Command command={props.command} /></div>
         {/if}
       </div>
-      {#if error && !(props.edit?.conflict && error instanceof RequestError && error.status === 409)}
+      {#if error}
         <div class="error"><ErrorNotice {error} /></div>
       {/if}
       {#if asksToDiscard}

@@ -18,6 +18,7 @@
 
   const edit = new Edit<GrantForm, UserGrant[]>({
     blank: { user: "", sso_group: false, kind: "namespace", namespace: "", name: "*", writes: false },
+    nameOf: (form) => toGrants(form).map(grantPath),
     labels: {
       user: m.holder,
       sso_group: [m.holderKind, { true: m.ssoGroup, false: common.user }],

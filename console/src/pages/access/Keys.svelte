@@ -16,6 +16,7 @@
 
   const edit = new Edit({
     blank: { kind: "mq" as AccessKey["kind"], name: "", permissions: "" },
+    nameOf: ({ kind, name }) => [kind, name],
     labels: { kind: [m.usedBy, keyKinds], name: m.accessKey, permissions: m.permissions },
     async read({ kind, name }) {
       const { rows } = await get<Rows<AccessKey>>(url("/access-keys", { contains: name }));

@@ -24,6 +24,7 @@
 
   const edit = new Edit({
     blank: { id: "", name: "", description: "" },
+    nameOf: ({ id }) => id,
     labels: { id: m.namespaceId, name: common.name, description: common.description },
     async read({ id }) {
       const { namespaces } = await get<NamespaceList>(url("/config/v1/namespaces", { contains: id }));

@@ -18,6 +18,7 @@ export class Draft extends Edit<ReleaseForm, ConfigItem> {
     const key = $state({ ...initialKey });
     super({
       blank: BLANK,
+      nameOf: () => itemPath(key),
       multiline: ["content"],
       labels: { type: m.format, tags: m.tags, description: common.description, application: m.application },
       read: async () => toStored(await get<ConfigItem>(itemPath(key)), startsGray),

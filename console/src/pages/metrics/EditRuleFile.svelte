@@ -21,6 +21,7 @@
 
   const edit = new Edit({
     blank: { file: "", text: TEMPLATE },
+    nameOf: ({ file }) => file,
     multiline: ["text"],
     labels: { file: common.name },
     async read({ file }) {

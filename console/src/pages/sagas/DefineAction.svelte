@@ -12,6 +12,7 @@
 
   const edit = new Edit({
     blank: { text: TEMPLATE, tenant: "" },
+    nameOf: ({ text, tenant }) => [nameIn(text), tenant],
     multiline: ["text"],
     labels: { tenant: m.tenant },
     async read({ text, tenant }) {
