@@ -255,6 +255,29 @@ testOnce("another name withdraws the consent to replace a configuration", async 
   assert.deepEqual([(await node.get(item("taken"))).live.content, (await node.get(item("free"))).live.content], ["theirs", "mine"]);
 });
 
+testOnce("a gray release keeps a concurrent change of its audience, unless the user has changed it too", async (page) => {
+  const target = item("gray.yaml");
+  await node.api("PUT", target, { content: "a: 1\n" });
+  for (const [typed, continuation, expected] of [[undefined, "Merge and continue", 80], ["30", "Continue with my input", 30]]) {
+    await node.api("PUT", target, { content: "a: 2\n", audience: { percent: 10 } });
+    await open(page, "/configs/public/DEFAULT_GROUP/gray.yaml/edit?gray=true");
+    await fillEditor(page, "Content", "a: 3\n");
+    const dialog = await openDialog(page, "Review and publish");
+    const percent = dialog.getByRole("spinbutton");
+    if (typed) await percent.fill(typed);
+
+    await node.api("POST", `${target}/rollout`, { gray: "rollout", audience: { percent: 80 } });
+    await save(dialog);
+    await shows(dialog, "Audience: 80% of the clients");
+    await dialog.getByRole("button", { name: continuation }).click();
+    assert.equal(await percent.inputValue(), String(expected));
+    await submit(dialog);
+    const { audience, release } = (await node.get(target)).grays.rollout;
+    assert.deepEqual([audience, release.content], [{ percent: expected }, "a: 3\n"]);
+    await open(page, "/none");
+  }
+});
+
 test("Escape asks before it discards input, and Tab indents in an editor", async (page, t) => {
   await open(page, "/alerts?tab=rules");
   const dialog = await openDialog(page, t("Add rule file"));

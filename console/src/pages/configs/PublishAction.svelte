@@ -1,6 +1,7 @@
 <!-- @component Shows the diff of a draft, and publishes it to all clients or as a gray release. -->
 <script lang="ts">
-  import { approvalFlags, cli, fetched, href, put, RequestError, scopes, url, type Approval } from "../../lib";
+  import { untrack } from "svelte";
+  import { approvalFlags, cli, fetched, href, isSame, put, RequestError, scopes, url, type Approval } from "../../lib";
   import type { Audience, WatcherList } from "../../lib/api";
   import { Action, Diff, Notice, Segmented, type SyntaxProblem } from "../../ui";
   import AudienceFields from "./AudienceFields.svelte";
@@ -20,19 +21,31 @@
 
   const targets = [{ value: false, label: m.allClients }, { value: true, label: m.gray }];
   let isGray = $state(false);
-  let audience: Audience = $state.raw({ percent: 10 });
+  let open = $state(false);
   /** Changes each time the dialog opens, which counts the listeners again. */
   let listenersPath = $state("");
 
   const { key, item: base, form } = $derived(draft);
+  const audience = $derived(form.audience ?? { percent: 10 });
   const listeners = fetched<WatcherList>(() => listenersPath);
   const isNamed = $derived([key.group, key.data_id].every((name) => name && !nameError(name)));
   const inGray = $derived(Object.values(listeners.data?.grays ?? {}).reduce((sum, gray) => sum + gray.clients, 0));
   const flags = $derived({ type: draft.format, description: form.description, expect: draft.expectedMd5(isGray) });
 
+  // The audience is input of the dialog, so it is discarded with the dialog.
+  $effect(() => {
+    if (!open) draft.form.audience = draft.base.form.audience;
+  });
+
+  /** The fields also report their initial value, which must not count as the user's change in a merge. */
+  function setAudience(chosen: Audience) {
+    untrack(() => {
+      if (!isSame(chosen, audience)) draft.form.audience = chosen;
+    });
+  }
+
   function onopen() {
     isGray = startsGray;
-    audience = base?.grays[ROLLOUT]?.audience ?? { percent: 10 };
     listenersPath = `${itemPath(key)}/watchers?limit=0&time=${Date.now()}`;
   }
 
@@ -64,6 +77,7 @@
   command={cli("config", "put", itemName(key), `./${key.data_id}`, flags, isGray && audienceFlags(audience), approvalFlags(key.namespace))}
   changes={scopes.config(key)}
   edit={draft}
+  bind:open
   {onopen}
   {run}
   done={m.published(key.data_id)}
@@ -79,7 +93,7 @@
   />
   <Segmented label={m.publishTo} options={targets} bind:value={isGray} />
   {#if isGray}
-    <AudienceFields {key} bind:audience />
+    {#key draft.base}<AudienceFields {key} bind:audience={() => audience, setAudience} />{/key}
     {#if base?.grays[ROLLOUT]}<Notice>{m.replacesGray}</Notice>{/if}
   {:else if listeners.data}
     <p>{m.listenersReceive((listeners.data.total ?? 0) - inGray)} {Object.keys(base?.grays ?? {}).length ? m.graysRemain : ""}</p>

@@ -1,11 +1,12 @@
 // Unpublished edits. They are kept in memory, so that they survive navigation and a change of language.
 
 import { common, Edit, get, type Stored } from "../../lib";
-import type { ConfigItem } from "../../lib/api";
-import { formatOfName, itemPath, ROLLOUT, versionOf, type ItemKey } from "./item";
+import type { Audience, ConfigItem } from "../../lib/api";
+import { describeAudience, formatOfName, itemPath, ROLLOUT, versionOf, type ItemKey } from "./item";
 import { m } from "./messages";
 
-const BLANK = { content: "", type: "", tags: "", description: "", application: "" };
+/** `audience` is null while there is no gray release and the user has chosen none. */
+const BLANK = { content: "", type: "", tags: "", description: "", application: "", audience: null as Audience | null };
 type ReleaseForm = typeof BLANK;
 
 /** The edit of a configuration's current release, or of its gray release if `startsGray` is set and there is one. */
@@ -20,7 +21,13 @@ export class Draft extends Edit<ReleaseForm, ConfigItem> {
       blank: BLANK,
       nameOf: () => itemPath(key),
       multiline: ["content"],
-      labels: { type: m.format, tags: m.tags, description: common.description, application: m.application },
+      labels: {
+        type: m.format,
+        tags: m.tags,
+        description: common.description,
+        application: m.application,
+        audience: [m.audience, describeAudience],
+      },
       read: async () => toStored(await get<ConfigItem>(itemPath(key)), startsGray),
     });
     this.key = key;
@@ -59,7 +66,8 @@ const editedRelease = (item: ConfigItem | undefined, startsGray: boolean) => (st
 function toStored(item: ConfigItem, startsGray: boolean): Stored<ReleaseForm, ConfigItem> {
   const release = editedRelease(item, startsGray);
   const { type, tags, description, application } = release?.about ?? BLANK;
-  return { form: { content: release?.content ?? "", type, tags, description, application }, version: versionOf(item), source: item };
+  const audience = item.grays[ROLLOUT]?.audience ?? null;
+  return { form: { content: release?.content ?? "", type, tags, description, application, audience }, version: versionOf(item), source: item };
 }
 
 /** The drafts by the route of their editor. */
