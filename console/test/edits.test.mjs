@@ -294,6 +294,20 @@ test("Escape asks before it discards input, and Tab indents in an editor", async
   await dialog.waitFor({ state: "detached" });
 });
 
+testOnce("the browser's Back button asks before it discards input", async (page) => {
+  await open(page, "/jobs");
+  await open(page, "/topics");
+  const dialog = await openDialog(page, "Create topic");
+  await dialog.getByLabel("Name").fill("unsaved");
+  await page.evaluate(() => history.back());
+  await dialog.getByRole("button", { name: "Keep editing" }).click();
+  assert.deepEqual([await dialog.getByLabel("Name").inputValue(), new URL(page.url()).hash], ["unsaved", "#/topics"]);
+
+  await page.evaluate(() => history.back());
+  await dialog.getByRole("button", { name: "Discard my input" }).click();
+  await page.getByRole("heading", { name: "Jobs", exact: true }).waitFor();
+});
+
 test("an expired login keeps the input, and offers to log in again", async (page, t, language) => {
   async function logIn(tab) {
     await tab.fill("[name=name]", "olga");

@@ -13,7 +13,14 @@ function currentHash(): string {
 }
 
 let hash = $state(currentHash());
-window.addEventListener("hashchange", () => (hash = currentHash()));
+/** The open dialogs register here. A guard returns true to stay on the page, and can leave later with `history.back()`. */
+export const leaveGuards = new Set<() => boolean>();
+
+window.addEventListener("hashchange", () => {
+  // The browser has already moved and cannot be stopped, so the current page is put on top of the target.
+  if (location.hash !== hash && [...leaveGuards].some((stays) => stays())) history.pushState(null, "", hash || "#");
+  else hash = currentHash();
+});
 
 function decode(segment: string): string {
   try {

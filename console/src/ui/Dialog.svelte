@@ -3,6 +3,7 @@
   import { untrack } from "svelte";
   import { Approval, common, holdUpdates, namespaceLabel, refresh, RequestError, session, stripBidi, toast } from "../lib";
   import { learnProtection, protectedNamespacesOf } from "../lib/approval";
+  import { leaveGuards } from "../lib/router.svelte";
   import Command from "./Command.svelte";
   import ConflictView from "./ConflictView.svelte";
   import ErrorNotice from "./ErrorNotice.svelte";
@@ -21,6 +22,8 @@
 
   let hasInput = false;
   let asksToDiscard = $state(false);
+  /** True if the question was caused by a navigation, which continues if the user discards the input. */
+  let isLeaving = false;
   const isReady = $derived(props.edit?.isReady ?? true);
 
   const denial = $derived(session.denial(props.changes ?? role ?? []));
@@ -47,8 +50,27 @@
     (field ?? element?.querySelector<HTMLElement>("[data-default]"))?.focus();
   }
 
+  const hasUnsavedInput = () => !!element?.open && hasInput && !!props.run;
+
+  function askBeforeLeaving(): boolean {
+    isLeaving = asksToDiscard = hasUnsavedInput();
+    return isLeaving;
+  }
+
+  $effect(() => {
+    if (!open) return;
+    leaveGuards.add(askBeforeLeaving);
+    return () => leaveGuards.delete(askBeforeLeaving);
+  });
+
+  function discard() {
+    close();
+    if (isLeaving) history.back();
+  }
+
   function requestClose() {
-    if (hasInput && props.run) asksToDiscard = !asksToDiscard;
+    isLeaving = false;
+    if (hasUnsavedInput()) asksToDiscard = !asksToDiscard;
     else close();
   }
 
@@ -94,7 +116,7 @@
   }
 </script>
 
-<svelte:window {onkeydown} />
+<svelte:window {onkeydown} onbeforeunload={(event) => void (hasUnsavedInput() && event.preventDefault())} />
 
 {#if open}
   <dialog class:wide={props.wide} aria-labelledby={id} onclose={(event) => event.target === element && (open = false)} {@attach show}>
@@ -126,7 +148,7 @@
       {#if asksToDiscard}
         <div class="foot row" role="alert">
           <strong>{m.unsavedInput}</strong>
-          <button type="button" class="push danger" onclick={close}>{m.discardInput}</button>
+          <button type="button" class="push danger" onclick={discard}>{m.discardInput}</button>
           <button type="button" onclick={() => (asksToDiscard = false)} {@attach (button) => button.focus()}>{m.keepEditing}</button>
         </div>
       {:else if props.run}
