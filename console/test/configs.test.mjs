@@ -160,6 +160,25 @@ test("task 6: clone to another namespace", async (page) => {
   assert.deepEqual([await read("clone-a.yaml", "prod"), await read("clone-b.yaml", "prod")], ["a: source\n", "b: target\n"]);
 });
 
+test("a clone does not overwrite a configuration that was created or changed after its preview", async (page) => {
+  await publish("late.yaml", "a: source\n");
+  await open(page, pageOf("late.yaml"));
+  const dialog = await openDialog(page, "Clone");
+  await dialog.getByLabel("If a configuration exists").selectOption("Overwrite");
+  await dialog.getByLabel("Target namespace").selectOption("prod");
+  await shows(row(dialog, "late.yaml"), "New");
+
+  for (const content of ["a: created\n", "a: changed\n"]) {
+    await publish("late.yaml", content, { namespace: "prod" });
+    await button(dialog, "Clone").click();
+    await shows(dialog, "changed after the preview: DEFAULT_GROUP/late.yaml");
+    await shows(row(dialog, "late.yaml"), "Conflict");
+    assert.equal(await read("late.yaml", "prod"), content);
+  }
+  await submit(dialog);
+  assert.equal(await read("late.yaml", "prod"), "a: source\n");
+});
+
 test("task 7: start, widen and promote a gray release", async (page) => {
   await publish("gray.yaml", "color: blue\n");
   const [first, second, third] = ["127.0.0.3", "127.0.0.4", "127.0.0.5"].map((ip) => nacosListener(node, { dataId: "gray.yaml", ip }));

@@ -6,14 +6,16 @@
   import { itemName, nameError, wholeNamespace, type ItemKey } from "./item";
   import { m } from "./messages";
   import NamespaceField from "./NamespaceField.svelte";
+  import { changedEntries, loadPreview, type Preview } from "./transfer-preview";
   import TransferPreview from "./TransferPreview.svelte";
 
+  const NAMES_MAX = 5;
   const { items, ondone }: { items?: ItemKey[]; ondone?: () => void } = $props();
 
   const policies = (["abort", "skip", "overwrite"] as const).map((value) => ({ value, label: m[value] }));
   let form = $state({ target: "", policy: "abort", group: "", dataId: "" });
   let file: File | undefined = $state.raw();
-  let report: TransferReport | undefined = $state.raw();
+  let preview: Preview | undefined = $state.raw();
 
   const single = $derived(items?.length === 1 ? items[0] : undefined);
   const isRenamed = $derived(!!single && (form.group !== single.group || form.dataId !== single.data_id));
@@ -23,6 +25,7 @@
     items ? JSON.stringify({ items: items.map(({ namespace, group, data_id }) => ({ namespace, group, data_id, ...renaming })) }) : file,
   );
   const base = $derived(path`/config/v1/namespaces/${form.target}/${items ? "clone" : "import"}`);
+  const transfer = $derived({ base, body, target: form.target, policy: form.policy });
   const command = $derived.by(() => {
     const existing = form.policy !== "abort" && form.policy;
     if (!form.target || isRenamed) return undefined;
@@ -41,15 +44,31 @@
       group: single?.group ?? "",
       dataId: single?.data_id ?? "",
     };
-    file = report = undefined;
+    file = preview = undefined;
   }
 
   async function run(approval: Approval) {
-    const result = await post<TransferReport>(url(base, { policy: form.policy, ...approval.queryFor(form.target) }), body);
-    approval.hasProposed = result.proposed > 0;
+    // The user can change the form while the requests are in flight.
+    const confirmed = transfer;
+    const seen = preview;
+    const current = await loadPreview(confirmed);
+    if (confirmed === transfer) preview = current;
 
-    if (!result.aborted) return m.transferred(result.written, namespaceLabel(form.target));
-    report = result;
+    const changed = seen ? changedEntries(seen, current) : [];
+    if (changed.length) {
+      const names = changed.slice(0, NAMES_MAX).join(", ");
+      throw new Error(m.previewChanged(changed.length > NAMES_MAX ? m.andMore(names, changed.length - NAMES_MAX) : names));
+    }
+
+    // If there is nothing to overwrite, the node can also reject a configuration that is created from now on.
+    const isAllNew = current.report.entries.every(({ status }) => status === "new");
+    const policy = confirmed.policy === "overwrite" && isAllNew ? "abort" : confirmed.policy;
+    const result = await post<TransferReport>(url(confirmed.base, { policy, ...approval.queryFor(confirmed.target) }), confirmed.body);
+    approval.hasProposed = result.proposed > 0;
+    if (!result.aborted) return m.transferred(result.written, namespaceLabel(confirmed.target));
+
+    const remaining = await loadPreview(confirmed);
+    if (confirmed === transfer) preview = remaining;
     throw new Error(m.aborted(result.written));
   }
 </script>
@@ -58,7 +77,7 @@
   icon={items ? "copy" : "upload"}
   label={items ? m.clone : common.import}
   title={items ? m.cloneTitle(items.length) : m.importTitle}
-  invalid={!report || report.aborted}
+  invalid={!preview || preview.report.aborted}
   candidates={[wholeNamespace()]}
   changes={wholeNamespace(form.target || undefined)}
   {command}
@@ -81,6 +100,6 @@
     {/if}
   </div>
   {#if form.target && body && mayWrite(form.target)}
-    <TransferPreview {base} {body} target={form.target} policy={form.policy} bind:report />
+    <TransferPreview {transfer} bind:preview />
   {/if}
 </Action>

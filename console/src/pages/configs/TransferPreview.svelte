@@ -1,22 +1,17 @@
 <!-- @component Runs a clone or an import as a dry run, and lists what it would do. -->
 <script lang="ts">
-  import { common, post, url } from "../../lib";
-  import type { TransferReport } from "../../lib/api";
+  import { common } from "../../lib";
   import { Badge, ErrorNotice, Notice, Table } from "../../ui";
   import { m } from "./messages";
+  import { loadPreview, type Preview, type Transfer } from "./transfer-preview";
 
   const DEBOUNCE_MS = 200;
   const TONES = { invalid: "bad", conflict: "warn", new: "good", same: "neutral" } as const;
 
-  interface Props {
-    base: string;
-    body: string | Blob;
-    target: string;
-    policy: string;
-    report: TransferReport | undefined;
-  }
-  let { base, body, target, policy, report = $bindable() }: Props = $props();
+  let { transfer, preview = $bindable() }: { transfer: Transfer; preview: Preview | undefined } = $props();
 
+  const { target, policy } = $derived(transfer);
+  const report = $derived(preview?.report);
   let error: unknown = $state.raw();
   const conflicts = $derived(report?.entries.filter((entry) => entry.status === "conflict").length ?? 0);
   const entries = $derived(
@@ -24,12 +19,12 @@
   );
 
   $effect(() => {
-    const [request, content] = [url(base, { policy, dry_run: true }), body];
+    const request = transfer;
     let isCurrent = true;
-    report = error = undefined;
+    preview = error = undefined;
     const timer = setTimeout(() => {
-      post<TransferReport>(request, content).then(
-        (result) => isCurrent && (report = result),
+      loadPreview(request).then(
+        (result) => isCurrent && (preview = result),
         (thrown) => isCurrent && (error = thrown),
       );
     }, DEBOUNCE_MS);

@@ -164,6 +164,10 @@ export const m = defineMessages({
     (count: number, namespace: string) => `This overwrites ${plural(count, "configuration")} in ${namespace}.`,
     (count, namespace) => `将覆盖 ${namespace} 中的 ${count} 个配置。`,
   ],
+  previewChanged: [
+    (names: string) => `Nothing was written, because these changed after the preview: ${names}. Check the new preview, and confirm again.`,
+    (names) => `以下配置在预览后已发生变化，因此未写入任何内容：${names}。请检查新的预览后再次确认。`,
+  ],
   aborted: [
     (count: number) => `Stopped at a conflict after publishing ${plural(count, "configuration")}.`,
     (count) => `遇到冲突已终止，已发布 ${count} 个配置。`,
