@@ -77,6 +77,8 @@ test("a second user reviews and approves, which outdates the other proposal", as
 
   await open(page, `/proposals/${second}`);
   await shows(page, t("The configuration has changed since this proposal…"));
+  await shows(page, t("The diff compares the current configuration…"));
+  await shows(page.locator(".diff"), "a: 3");
   assert.ok(await button(page, t("Approve")).isDisabled());
   await submit(await openDialog(page, t("Reject")));
   assert.deepEqual(await openProposals(namespace), []);

@@ -2,7 +2,7 @@
 <script lang="ts">
   import { common, DASH } from "../../lib";
   import type { ProposedDifference, ProposedValue } from "../../lib/api";
-  import { Card, Diff, Notice, Table } from "../../ui";
+  import { Card, Copy, Diff, Notice, Table } from "../../ui";
   import FormatWarning from "./FormatWarning.svelte";
   import { describeAudience, formatOfName, languageOf, ROLLOUT, type ItemKey } from "./item";
   import { m } from "./messages";
@@ -16,21 +16,23 @@
     [m.dataKey, ({ about }) => about.encrypted_data_key],
   ];
 
-  const { key, difference }: { key: ItemKey; difference: ProposedDifference } = $props();
+  const { key, difference, isOutdated }: { key: ItemKey; difference: ProposedDifference; isOutdated: boolean } = $props();
 
   const { gray, before, after } = $derived(difference);
   const format = $derived((after ?? before)?.about.type || formatOfName(key.data_id) || "text");
+  const afterLabel = $derived(isOutdated ? m.asProposed : m.afterApproval);
   const title = $derived(gray === null ? m.currentRelease : gray === ROLLOUT ? m.gray : m.grayNamed(gray));
   const fields = $derived(FIELDS.map(([label, read]) => ({ label, old: (before && read(before)) || DASH, new: (after && read(after)) || DASH })));
   const changedFields = $derived(fields.filter((field) => field.old !== field.new));
 </script>
 
 <Card {title}>
+  {#snippet actions()}{#if after && isOutdated}<Copy text={after.content} />{/if}{/snippet}
   {#if after}<FormatWarning dataId={key.data_id} {format} content={after.content} />
-  {:else}<Notice tone="warn">{m.removesRelease}</Notice>{/if}
-  <Diff before={before?.content ?? ""} after={after?.content ?? ""} beforeLabel={m.now} afterLabel={m.afterApproval} language={languageOf(format)} />
+  {:else}<Notice tone="warn">{isOutdated ? m.wouldRemoveRelease : m.removesRelease}</Notice>{/if}
+  <Diff before={before?.content ?? ""} after={after?.content ?? ""} beforeLabel={m.now} {afterLabel} language={languageOf(format)} />
   {#if after && changedFields.length}
-    <Table label="{title}: {m.changedFields}" rows={changedFields} columns={[m.changedFields, m.now, m.afterApproval]}>
+    <Table label="{title}: {m.changedFields}" rows={changedFields} columns={[m.changedFields, m.now, afterLabel]}>
       {#snippet row(field)}<td>{field.label}</td><td>{field.old}</td><td>{field.new}</td>{/snippet}
     </Table>
   {/if}

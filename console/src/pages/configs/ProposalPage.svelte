@@ -64,8 +64,10 @@
           {#if proposal.decided_by}<Detail label={m.decidedBy}>{proposal.decided_by} · <Time ms={proposal.decided_ms} /></Detail>{/if}
         </Details>
       </Card>
+      {@const isOutdated = proposal.state === "outdated"}
+      {#if isOutdated}<p>{proposal.differences?.length ? m.outdatedDiff : m.outdatedWithoutDiff}</p>{/if}
       {#each proposal.differences as difference (difference.gray)}
-        <ProposalDifference {key} {difference} />
+        <ProposalDifference {key} {difference} {isOutdated} />
       {:else}
         {#if proposal.state === "pending"}<Notice>{m.noEffect}</Notice>{/if}
       {/each}

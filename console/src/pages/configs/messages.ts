@@ -255,6 +255,16 @@ export const m = defineMessages({
     "The configuration has changed since this proposal, so it cannot be approved. Close it, and propose the change again.",
     "提交申请后配置已被修改，因此无法批准。请关闭此申请并重新提交。",
   ],
+  outdatedDiff: [
+    "The diff compares the current configuration with what this proposal would make of it, so it can revert later changes. Copy what you still need.",
+    "下面对比的是当前配置与应用此申请后的结果，其中可能包含对后续修改的撤销。请复制仍然需要的内容。",
+  ],
+  outdatedWithoutDiff: [
+    "There is no diff, because this proposal cannot be applied to the current configuration or would change nothing.",
+    "此申请无法应用于当前配置，或不会带来任何变更，因此没有可对比的内容。",
+  ],
+  asProposed: ["With this proposal", "应用此申请后"],
+  wouldRemoveRelease: ["The proposal would remove this release.", "此申请会移除此版本。"],
   decisionNeedsLogin: ["To decide, log in at the console's HTTPS port.", "如需审批，请通过控制台的 HTTPS 端口登录。"],
 
   formatWarning: ["Spring may fail to load this content.", "Spring 可能无法加载此内容。"],
