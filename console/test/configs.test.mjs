@@ -179,6 +179,12 @@ test("a clone does not overwrite a configuration that was created or changed aft
   assert.equal(await read("late.yaml", "prod"), "a: source\n");
 });
 
+test("a diff names a change of the line ends", async (page) => {
+  for (const content of ["a: 1\r\nb: 1\r\n", "a: 1\nb: 1\n"]) await publish("ends.yaml", content);
+  await open(page, `${pageOf("ends.yaml")}?tab=releases`);
+  await shows(await openDialog(page.locator("tbody tr").last(), "Roll back"), "The line ends differ: LF → CRLF");
+});
+
 test("task 7: start, widen and promote a gray release", async (page) => {
   await publish("gray.yaml", "color: blue\n");
   const [first, second, third] = ["127.0.0.3", "127.0.0.4", "127.0.0.5"].map((ip) => nacosListener(node, { dataId: "gray.yaml", ip }));

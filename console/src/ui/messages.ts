@@ -40,6 +40,7 @@ export const m = defineMessages({
   syntaxError: ["Syntax error", "语法错误"],
   atLine: [(line: number, text: string) => `Line ${line}: ${text}`, (line, text) => `第 ${line} 行：${text}`],
   identical: ["The two versions are identical.", "两个版本内容相同。"],
+  lineEndsDiffer: [(from: string, to: string) => `The line ends differ: ${from} → ${to}`, (from, to) => `换行符不同：${from} → ${to}`],
   unchangedLines: ["$ unchanged lines", "$ 行未变更"],
   find: ["Find", "查找"],
   replace: ["Replace", "替换"],

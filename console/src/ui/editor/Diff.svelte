@@ -9,6 +9,14 @@
   // Derived values change only if the text does, so a live update with the same text keeps the scroll position.
   const { before, after, beforeLabel, afterLabel, language = "text" } = $derived(props);
 
+  // The editor stores lines without their ends, so it cannot show this difference.
+  const LINE_ENDS: Record<string, string> = { "\r\n": "CRLF", "\n": "LF", "\r": "CR" };
+  const endsOf = (text: string) => [...new Set(text.match(/\r\n?|\n/g))].map((end) => LINE_ENDS[end]).sort().join(" + ");
+  const linesOf = (text: string) => text.replace(/\r\n?/g, "\n");
+  const endsBefore = $derived(endsOf(before));
+  const endsAfter = $derived(endsOf(after));
+  const differsInEnds = $derived(endsBefore && endsAfter && (endsBefore !== endsAfter || linesOf(before) === linesOf(after)));
+
   const isNarrow = new MediaQuery("(max-width: 700px)");
   let host: HTMLElement;
   let module: typeof import("./codemirror") | undefined = $state.raw();
@@ -33,7 +41,8 @@
 <ErrorNotice {error} />
 <div class="diff" aria-busy={!module && !error}>
   <div class="labels small"><span class="bad">− {beforeLabel}</span><span class="good">+ {afterLabel}</span></div>
-  {#if before === after}<p class="muted small">{m.identical}</p>{/if}
+  {#if before === after}<p class="muted small">{m.identical}</p>
+  {:else if differsInEnds}<p class="warn small">{m.lineEndsDiffer(endsBefore, endsAfter)}</p>{/if}
   <div class="host" bind:this={host}></div>
 </div>
 
