@@ -162,6 +162,10 @@ test("an administrator gives, changes and revokes grants, and reads that in the 
   await submit(dialog);
 
   dialog = await fillGrant("application");
+  await dialog.getByLabel(t("Application")).fill("shop*");
+  await button(dialog, t("Add grant")).click();
+  await shows(dialog, t("This name matches nothing…"));
+  assert.deepEqual(await grants(), ["qa-17/* false"]);
   await dialog.getByLabel(t("Application")).fill("shop");
   await dialog.getByLabel(t("Permission")).selectOption({ index: 1 });
   await shows(dialog, `diwan user grant ${group} --application shop --sso-group --write`);

@@ -3,13 +3,15 @@
   import { common, fetched, namespaceLabel, optionsOf, session } from "../../lib";
   import type { Catalog, ConsumerGroupList, ExecutorList, NamespaceList, TopicList, UserList } from "../../lib/api";
   import { Field } from "../../ui";
-  import type { GrantForm, GrantKind } from "./grant";
+  import { hasMisplacedWildcard, type GrantForm, type GrantKind } from "./grant";
   import { grantKinds, m } from "./messages";
 
   let { form = $bindable() }: { form: GrantForm } = $props();
 
   const isQueue = $derived(form.kind === "topic" || form.kind === "consumer-group");
   const isApplication = $derived(form.kind !== "namespace" && !isQueue);
+  const hint = $derived(isQueue ? m.prefixHint : m.wildcardHint);
+  const error = $derived(hasMisplacedWildcard(form) && `${m.matchesNothing} ${hint}`);
 
   const users = fetched<UserList>("/config/v1/users");
   const declared = fetched<NamespaceList>(() => session.shows("config") && "/config/v1/namespaces");
@@ -53,8 +55,8 @@
 {#if form.kind === "namespace"}
   <div class="fields">
     <Field label={common.namespace} options={namespaces} required bind:value={form.namespace} />
-    <Field label={common.group} hint={m.wildcardHint} required bind:value={form.name} />
+    <Field label={common.group} {hint} {error} required bind:value={form.name} />
   </div>
 {:else}
-  <Field label={isQueue ? common.name : common.application} hint={isQueue ? m.prefixHint : m.wildcardHint} {suggestions} required bind:value={form.name} />
+  <Field label={isQueue ? common.name : common.application} {hint} {error} {suggestions} required bind:value={form.name} />
 {/if}

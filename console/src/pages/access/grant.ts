@@ -53,3 +53,9 @@ export function grantCommand(verb: "grant" | "revoke", form: GrantForm): string 
   if (kind === "namespace") return cli("user", verb, user, { namespace: name === "*" ? namespace : `${namespace}/${name}` }, flags);
   return cli("user", verb, user, { [kind]: name }, flags);
 }
+
+/** Returns true if the node would compare a `*` in the name literally, so that the grant matches nothing. */
+export function hasMisplacedWildcard({ kind, name }: GrantForm): boolean {
+  const allowsPrefix = kind === "topic" || kind === "consumer-group";
+  return allowsPrefix ? name.slice(0, -1).includes("*") : name !== "*" && name.includes("*");
+}
