@@ -62,6 +62,17 @@ testOnce("a user with one topic gets only the pages of topics", {}, async (page)
   for (const route of ["/topics/ledger", "/messages?topic=secret", "/cluster"]) await open(page, route);
 });
 
+testOnce("a new grant reaches an open page", {}, async (page) => {
+  await addLimitedUser(node, "nina", "--namespace prod");
+  await logIn(page, node, "nina");
+  await open(page, "/configs");
+  await assertDenied(button(row(page, "prod.yaml"), "Edit"), /prod/);
+
+  await node.shell(`diwan user grant nina --namespace dev,prod --write --admin ${node.host}`);
+  await row(page, "dev.yaml").waitFor();
+  await until("the enabled button", () => button(row(page, "prod.yaml"), "Edit").isEnabled());
+});
+
 test("a developer edits dev but not prod, past a conflict and a format warning", async (page, t, language) => {
   const path = item("dev", `${language}.yaml`);
   await node.api("PUT", path, { content: "a: 1\nb: 1\nc: 1\n" });

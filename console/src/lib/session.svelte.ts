@@ -1,6 +1,7 @@
 // The logged-in user with the user's rights, and the roles that the node runs.
 
 import type { Identity, NodeStatus, UserRole } from "./api";
+import { isSame } from "./merge";
 import { accessMessages, roleNames, scopeNames } from "./messages";
 import { namespaceLabel } from "./namespaces.svelte";
 import { get, openLogin } from "./request";
@@ -60,8 +61,15 @@ function describeScope(scope: Scope): string {
 
 export const session = new Session();
 
-export async function loadSession(): Promise<void> {
-  if (session.hasLogin) session.user = await get<Identity>("/whoami").catch(() => undefined);
+/** Reads the user's rights, and returns whether they have changed. If the request fails, the previous rights remain. */
+export async function reloadUser(): Promise<boolean> {
+  const user = await get<Identity>("/whoami").catch(() => session.user);
+  if (isSame(user, session.user)) return false;
+  session.user = user;
+  return true;
+}
+
+export function loadNodeRoles(): void {
   if (!session.can("viewer")) return;
 
   // The status can take seconds if other nodes are down, so the first page does not wait for it.

@@ -121,3 +121,9 @@ export function startStream(): void {
   document.addEventListener("visibilitychange", connect);
   connectAfter(0);
 }
+
+/** Opens a new stream, because the node filters a stream by the rights that the user had when it was opened. */
+export function restartStream(): void {
+  source?.close();
+  connectAfter(0);
+}

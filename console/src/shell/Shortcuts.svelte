@@ -7,7 +7,7 @@
 
   let { open = $bindable(), onsearch }: { open: boolean; onsearch: () => void } = $props();
 
-  const entries = ENTRIES.filter((entry) => entry.key && isVisible(entry));
+  const entries = $derived(ENTRIES.filter((entry) => entry.key && isVisible(entry)));
   let previousKey = "";
 
   /** Moves the focus to the first link of an adjacent table row. */
