@@ -73,6 +73,20 @@ testOnce("a new grant reaches an open page", {}, async (page) => {
   await until("the enabled button", () => button(row(page, "prod.yaml"), "Edit").isEnabled());
 });
 
+testOnce("a user with one group starts in that group, and cannot export", {}, async (page) => {
+  await node.api("PUT", "/config/v1/items/dev/SHOP/shop.yaml", { content: "a: 1\n" });
+  await addLimitedUser(node, "gina", "--namespace dev/SHOP --write");
+  await logIn(page, node, "gina");
+  await open(page, "/configs");
+  await assertDenied(button(page, "Export"), /all groups/);
+
+  await button(page, "Create configuration").click();
+  await page.getByLabel("Data ID").fill("new.yaml");
+  await fillEditor(page, "Content", "a: 2\n");
+  await submit(await openDialog(page, "Review and publish"));
+  assert.equal(await contentOf("/config/v1/items/dev/SHOP/new.yaml"), "a: 2\n");
+});
+
 test("a developer edits dev but not prod, past a conflict and a format warning", async (page, t, language) => {
   const path = item("dev", `${language}.yaml`);
   await node.api("PUT", path, { content: "a: 1\nb: 1\nc: 1\n" });

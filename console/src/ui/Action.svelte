@@ -15,6 +15,8 @@
     /** A compact button without a border, for table rows. */
     small?: boolean;
     disabled?: boolean;
+    /** Disables the button with this reason, for a right that `role` and `changes` cannot express. */
+    denied?: string | false;
     /** For a form in which the user selects the object: write access to any of these enables the button. */
     candidates?: Scope[];
     /** Called before the dialog opens, to initialise the form. */
@@ -29,6 +31,7 @@
     primary,
     small,
     disabled,
+    denied,
     candidates,
     onopen,
     role = "operator",
@@ -37,6 +40,7 @@
   }: Props = $props();
 
   const denial = $derived.by(() => {
+    if (denied) return denied;
     if (candidates) return candidates.some((scope) => session.mayWrite(scope)) ? undefined : session.denial(candidates);
     return session.denial(dialog.changes ?? role ?? []);
   });

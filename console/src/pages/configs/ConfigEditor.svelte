@@ -28,6 +28,19 @@
 
   const mayWriteIn = (namespace: string) => session.mayWrite(scopes.config({ namespace }));
 
+  /** The default group and the groups of the user's grants. A pattern such as `SHOP_*` proposes its fixed part. */
+  const knownGroups = $derived([...new Set([DEFAULT_GROUP, ...(session.user?.rights ?? []).map(({ group }) => group.replaceAll("*", ""))])]);
+  const writableGroups = $derived(knownGroups.filter((group) => group && session.mayWrite(scopes.config({ namespace: draft?.key.namespace, group }))));
+
+  // A proposed group follows the namespace. A group that the user has typed stays.
+  $effect(() => {
+    const groups = writableGroups;
+    untrack(() => {
+      if (key || !draft || !groups[0]) return;
+      if (knownGroups.includes(draft.key.group) && !groups.includes(draft.key.group)) draft.key.group = groups[0];
+    });
+  });
+
   function start() {
     const newKey = { namespace: namespaceId(route.namespace), group: DEFAULT_GROUP, data_id: "" };
     draft = new Draft(key ?? newKey, startsGray);
@@ -81,7 +94,7 @@
             error={nameError(draft.key.data_id)}
             bind:value={draft.key.data_id}
           />
-          <Field label={m.group} required error={nameError(draft.key.group)} bind:value={draft.key.group} />
+          <Field label={m.group} required suggestions={writableGroups} error={nameError(draft.key.group)} bind:value={draft.key.group} />
           <NamespaceField label={common.namespace} isAllowed={mayWriteIn} bind:value={draft.key.namespace} />
         </div>
       {/if}

@@ -10,7 +10,7 @@
   let namespace = $state("");
   const filename = $derived(`nacos_config_${namespace}.zip`);
 
-  const mayRead = (id: string) => session.mayRead(wholeNamespace(id));
+  const mayRead = (id?: string) => session.mayRead(wholeNamespace(id));
 
   async function run() {
     const query = { items: items?.map((item) => `${item.group}/${item.data_id}`).join(",") };
@@ -20,6 +20,7 @@
 
 <Action
   role={null}
+  denied={!mayRead(items?.[0]?.namespace) && m.exportDenied}
   icon="download"
   label={common.export}
   title={m.exportTitle}
