@@ -4,13 +4,17 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import ts from "typescript";
 
-function load(file) {
-  const source = readFileSync(new URL(`../src/${file}`, import.meta.url), "utf8");
-  const { outputText } = ts.transpileModule(source, { compilerOptions: { module: "esnext", target: "esnext" } });
-  return import(`data:text/javascript,${encodeURIComponent(outputText)}`);
+/** Compiles a module and the modules that it imports to a data URL. */
+function compile(file) {
+  const { outputText } = ts.transpileModule(readFileSync(file, "utf8"), { compilerOptions: { module: "esnext", target: "esnext" } });
+  const linked = outputText.replace(/from "(\.[^"]+)"/g, (_, path) => `from "${compile(new URL(`${path}.ts`, file))}"`);
+  return `data:text/javascript,${encodeURIComponent(linked)}`;
 }
+
+const load = (file) => import(compile(new URL(`../src/${file}`, import.meta.url)));
 const { isAllowed, scopes } = await load("lib/rights.ts");
 const { mergeText } = await load("lib/merge.ts");
+const { parseExact, stringifyExact } = await load("pages/traffic/exact-json.ts");
 const { durationTicks } = await load("ui/chart/ticks.ts");
 
 test("multi-line fields are merged line by line", () => {
@@ -49,6 +53,16 @@ test("a merge tells neighbouring settings apart by their names", () => {
   for (const [base, mine, theirs, value, overlaps] of cases) {
     assert.deepEqual(mergeText(text(base), text(mine), text(theirs)), { value: text(value), overlaps }, mine);
   }
+});
+
+test("rules are written back with the same numbers and strings", () => {
+  const numbers = ["1834567890123456789", "-9007199254740993", "10.0", "0.12345678901234567890", "1e400", "-0", "7"];
+  const strings = ['"1834567890123456789"', '"a \\" 1.0"', '"\u20631.0"', '"\u2063\u2063"'];
+  for (const value of [...numbers, ...strings]) {
+    const text = `[{"id":${value},"list":[${value}]}]`;
+    assert.equal(stringifyExact(structuredClone(parseExact(text))), text);
+  }
+  assert.throws(() => parseExact("[01]"));
 });
 
 test("the ticks of durations are round in their unit", () => {

@@ -70,6 +70,26 @@ test("rules from a Nacos data source are changed in that configuration", async (
   assert.deepEqual([JSON.parse(content)[0].owner, about.tags, await isOnNode(app)], ["team", "limits", false]);
 });
 
+testOnce("a change keeps the digits of other numbers, in a data source and on the node", async (page) => {
+  const list = '[{"resource":"a","count":1,"id":1834567890123456789,"ref":"1834567890123456789"}]';
+  await node.api("PUT", item("digits-flow-rules"), { content: list });
+  await start({ app: "digits", dataSources: { flow: "digits-flow-rules" } });
+  await node.api("PUT", "/quota/v1/rules/node-digits", `{"local":{"flow":${list}}}`);
+
+  for (const app of ["digits", "node-digits"]) {
+    await open(page, `/rules/${app}`);
+    const dialog = await openDialog(row(page, "Flow rule"), "Edit");
+    await dialog.getByLabel("Threshold", { exact: true }).fill("2");
+    await submit(dialog);
+  }
+
+  const stored = await (await fetch(`${node.url}/quota/v1/rules/node-digits`)).text();
+  for (const text of [(await node.get(item("digits-flow-rules"))).live.content, stored]) {
+    assert.match(text, /"count": ?2/);
+    assert.doesNotMatch(text, /"id": ?(?! |1834567890123456789\b)|"ref": ?(?! |"1834567890123456789")/);
+  }
+});
+
 test("the first rule goes to an empty data source", async (page, t, language) => {
   const app = `empty-${language}`;
   await publish(`limits-${language}`, []);

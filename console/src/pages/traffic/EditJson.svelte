@@ -1,7 +1,8 @@
 <!-- @component Edits all rules that the instances of an application enforce, in Sentinel's JSON format. -->
 <script lang="ts">
-  import { Edit, parseJson } from "../../lib";
+  import { Edit } from "../../lib";
   import { Action, Diff, Editor } from "../../ui";
+  import { parseExact, stringifyExact } from "./exact-json";
   import { isObject } from "./fields";
   import { m } from "./messages";
   import { toText, withLocal } from "./rule-book";
@@ -16,14 +17,14 @@
     async read() {
       const source = await loadRules(app);
       // The rules always exist, if only as an empty object, so the version is never 0.
-      return { form: { text: JSON.stringify(source.book.local, null, 2) }, version: source.book.revision + 1, source };
+      return { form: { text: stringifyExact(source.book.local, 2) }, version: source.book.revision + 1, source };
     },
   });
   const rules = $derived(edit.base.source);
 
   const parsed = $derived.by(() => {
     try {
-      return parseJson(edit.form.text);
+      return parseExact(edit.form.text);
     } catch {
       // The editor shows the syntax error.
       return undefined;

@@ -2,6 +2,7 @@
 <script lang="ts">
   import { Action, Editor, Notice } from "../../ui";
   import { addressOf } from "../services/instance";
+  import { stringifyExact } from "./exact-json";
   import { kindNames, m } from "./messages";
   import { differingKinds, type EnforcedRules } from "./rule-sources";
 
@@ -13,7 +14,7 @@
   {#if instance.error}
     <Notice tone="warn">{m.cannotRead(addressOf(instance))} <span class="small" lang="en">{instance.error}</span></Notice>
   {:else if kinds.length}
-    {@const text = JSON.stringify(Object.fromEntries(kinds.map((kind) => [kind, instance.rules[kind]])), null, 2)}
+    {@const text = stringifyExact(Object.fromEntries(kinds.map((kind) => [kind, instance.rules[kind]])), 2)}
     <Notice tone="warn">
       <div class="row">
         {m.differs(addressOf(instance), kinds.map((kind) => kindNames[kind]).join(", "))}

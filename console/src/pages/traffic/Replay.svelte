@@ -3,6 +3,7 @@
   import { get, post, url } from "../../lib";
   import type { RecordedCalls, ReplayResult } from "../../lib/api";
   import { ErrorNotice, Icon } from "../../ui";
+  import { stringifyExact } from "./exact-json";
   import { m } from "./messages";
   import type { Lists } from "./rule-book";
 
@@ -41,7 +42,7 @@
     result = undefined;
     if (recorded?.resource !== resource) return;
     let isCurrent = true;
-    post<ReplayResult>("/quota/v1/replay", { ...recorded, rules: enforced }).then(
+    post<ReplayResult>("/quota/v1/replay", stringifyExact({ ...recorded, rules: enforced })).then(
       (response) => isCurrent && ([result, error] = [response, undefined]),
       (thrown) => isCurrent && (error = thrown),
     );

@@ -2,6 +2,7 @@
 <script lang="ts">
   import { cli, Edit, put, scopes, url } from "../../lib";
   import { Action, Diff } from "../../ui";
+  import { stringifyExact } from "./exact-json";
   import { KINDS } from "./fields";
   import { m } from "./messages";
   import { rulesPath, toText, type RuleBook } from "./rule-book";
@@ -19,8 +20,10 @@
     return { ...old, local: { ...old.local, ...Object.fromEntries(kept.map((kind) => [kind, book.local[kind]])) } };
   });
 
-  const run = () =>
-    edit.save((_, { version }) => put(url(rulesPath(rules.app), { expected_revision: version }), { ...old.cluster, local: old.local }));
+  function run() {
+    const body = stringifyExact({ ...old.cluster, local: old.local });
+    return edit.save((_, { version }) => put(url(rulesPath(rules.app), { expected_revision: version }), body));
+  }
 </script>
 
 <Action

@@ -3,7 +3,7 @@
   import { common } from "../../lib";
   import { Field, Icon } from "../../ui";
   import { applicable, isObject, read, write, type Rule, type RuleField } from "./fields";
-  import { f } from "./messages";
+  import { f, m } from "./messages";
   import RuleFields from "./RuleFields.svelte";
 
   let { fields, resources, rule = $bindable() }: { fields: RuleField[]; resources?: string[]; rule: Rule } = $props();
@@ -17,6 +17,9 @@
     cleared[name] = value == null || value === "";
     rule = copy;
   }
+
+  /** A number input has already rounded such a value. */
+  const isRounded = (value: unknown) => typeof value === "number" && !Number.isSafeInteger(Math.trunc(value));
 
   function itemsOf(name: string): Rule[] {
     const items = read(fields, rule, name);
@@ -48,6 +51,7 @@
           type={type === "number" || type === "integer" ? "number" : type === "checkbox" ? type : "text"}
           step={type === "number" ? "any" : undefined}
           hint={field.hint && f[field.hint]}
+          error={type === "integer" && isRounded(read(fields, rule, name)) && m.tooManyDigits}
           options={field.choices?.map(([value, label]) => ({ value: value ?? "", label: f[label] }))}
           {required}
           {min}

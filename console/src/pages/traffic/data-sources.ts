@@ -4,10 +4,11 @@
 // candidates are the lists that clients watch from the instances' addresses.
 // Source: alibaba/Sentinel:sentinel-extension/sentinel-datasource-nacos/.../NacosDataSource.java
 
-import { get, isJson, parseJson, RequestError, session, url } from "../../lib";
+import { get, isJson, RequestError, session, url } from "../../lib";
 import type { ConfigItem, ListenedItem, ListenedList, Release } from "../../lib/api";
 import { itemName, itemPath, type ItemKey } from "../configs/item";
 import { areSameRules, includesRules } from "./compare";
+import { parseExact } from "./exact-json";
 import { isObject, type Kind, type Rule } from "./fields";
 
 const ADDRESSES_MAX = 3;
@@ -43,7 +44,7 @@ export function ignoreMissing(error: unknown): undefined {
 function parseRules(content: string): Rule[] | undefined {
   const withoutComments = content.replace(/("(?:\\.|[^"\\])*")|\/\/.*|\/\*[^]*?\*\//g, "$1");
   const text = withoutComments.replace(/("(?:\\.|[^"\\])*")|,(?=\s*[\]}])/g, "$1").trim() || "[]";
-  const list = isJson(text, "[") ? (parseJson(text) as unknown[]) : undefined;
+  const list = isJson(text, "[") ? (parseExact(text) as unknown[]) : undefined;
   return list?.every(isObject) ? list : undefined;
 }
 

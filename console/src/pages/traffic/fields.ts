@@ -1,5 +1,6 @@
 // The fields of each kind of Sentinel rule. Forms and summaries are generated from these descriptions.
 
+import { unmarked } from "./exact-json";
 import type { f, kindNames } from "./messages";
 
 export type Kind = keyof typeof kindNames;
@@ -156,7 +157,8 @@ export function isObject(value: unknown): value is Rule {
 /** Returns the value of a field, or else its fallback. Numbers and flags that a file has as strings are converted. */
 export function read(fields: RuleField[], rule: Rule, name: string): unknown {
   const field = fields.find((one) => one.name === name);
-  const value = name.split(".").reduce<unknown>((parent, key) => (isObject(parent) ? parent[key] : undefined), rule) ?? field?.fallback;
+  const stored = name.split(".").reduce<unknown>((parent, key) => (isObject(parent) ? parent[key] : undefined), rule);
+  const value = unmarked(stored) ?? field?.fallback;
   if (typeof value !== "string" || !field || field.type === "text") return value;
   if (field.type === "checkbox") return value === "true";
   return Math.abs(Number(value)) <= Number.MAX_SAFE_INTEGER ? Number(value) : value;

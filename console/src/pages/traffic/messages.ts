@@ -106,6 +106,7 @@ export const m = defineMessages({
     (resource, app) => `${resource} 的规则将退出影子模式，${app} 的所有实例开始拦截调用。`,
   ],
   editJson: ["Edit as JSON", "编辑 JSON"],
+  tooManyDigits: ["This field would round the number. Use \"Edit as JSON\".", "此输入框会对该数字进行舍入，请使用“编辑 JSON”。"],
   notAnObject: ["Expected an object with one list of rules for each kind.", "应为一个对象，其中每种规则对应一个列表。"],
   current: ["Current", "当前版本"],
   edited: ["Edited", "编辑后"],

@@ -5,6 +5,7 @@
 
 import { cli, formatValue, path, put, url } from "../../lib";
 import type { NamespaceRules, WrittenRules } from "../../lib/api";
+import { stringifyExact, unmarked } from "./exact-json";
 import { applicable, FIELDS, isObject, KINDS, read, type Kind, type Rule, type RuleField } from "./fields";
 import { f, m } from "./messages";
 
@@ -40,7 +41,7 @@ const servedEntry = (kind: Kind, rule: Rule): Entry => ({ kind, rule: { ...rule,
 
 export const valueOf = ({ kind, rule }: Entry, name: string) => read(FIELDS[kind], rule, name);
 export const isShadow = (entry: Entry) => valueOf(entry, "shadow") === true;
-export const nameOf = ({ rule }: Entry) => formatValue(rule.resource ?? rule.apiName ?? m.allResources);
+export const nameOf = ({ rule }: Entry) => formatValue(unmarked(rule.resource ?? rule.apiName) ?? m.allResources);
 
 /** Returns the flow ID of a cluster rule, or undefined for any other rule. */
 export function flowIdOf(entry: Entry): unknown {
@@ -91,7 +92,7 @@ export function publish(app: string, before: RuleBook, after: RuleBook): Promise
   const kinds = CLUSTER_KINDS.filter((kind) => differs(before.cluster[kind], after.cluster[kind]));
   const body = Object.fromEntries<unknown>(kinds.map((kind) => [kind, after.cluster[kind]]));
   if (!kinds.length || differs(before.local, after.local)) body.local = after.local;
-  return put(url(rulesPath(app), { expected_revision: before.revision, strict: true }), body);
+  return put(url(rulesPath(app), { expected_revision: before.revision, strict: true }), stringifyExact(body));
 }
 
 export function commandOf(app: string, before: RuleBook, after: RuleBook): string {
@@ -104,7 +105,7 @@ export function commandOf(app: string, before: RuleBook, after: RuleBook): strin
 export function toText({ local, cluster }: RuleBook): string {
   const sorted = (_: string, value: unknown) => (isObject(value) ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))) : value);
   const served = Object.entries(cluster).filter(([, rules]) => rules.length);
-  return JSON.stringify(served.length ? { ...local, tokenServer: Object.fromEntries(served) } : local, sorted, 2);
+  return stringifyExact(served.length ? { ...local, tokenServer: Object.fromEntries(served) } : local, 2, sorted);
 }
 
 function describeField(field: RuleField, value: unknown): string {

@@ -3,11 +3,12 @@
 // Sentinel replaces all rules of a kind at once, so each kind has exactly one source: the node, a configuration, or something in the
 // application that the node cannot see.
 
-import { approvalFlags, cli, get, isSame, pollWith, put, RequestError, scopes, url, type Approval, type Resource, type Rows, type Scope } from "../../lib";
+import { approvalFlags, cli, isSame, pollWith, put, RequestError, scopes, send, url, type Approval, type Resource, type Rows, type Scope } from "../../lib";
 import type { InstanceRules, NamespaceRules } from "../../lib/api";
 import { itemName, itemPath, versionOf } from "../configs/item";
 import { areSameRules } from "./compare";
 import { findCandidates, ignoreMissing, matchingSources, type DataSource } from "./data-sources";
+import { parseExact, stringifyExact } from "./exact-json";
 import { isObject, KINDS, type Kind, type Rule } from "./fields";
 import { kindNames, m } from "./messages";
 import { commandOf, isShadow, publish, rulesPath, toBook, type RuleBook } from "./rule-book";
@@ -57,10 +58,12 @@ function findSource(app: string, kind: Kind, instances: InstanceRules[], candida
   return { type: reported.length ? "application" : "none" };
 }
 
+const getExact = async <T>(target: string) => parseExact(await (await send("GET", target)).text()) as T;
+
 export async function loadRules(app: string): Promise<EnforcedRules> {
   const [history, { rows: instances }] = await Promise.all([
-    get<NamespaceRules>(rulesPath(app)).catch(ignoreMissing),
-    get<Rows<InstanceRules>>(`${rulesPath(app)}/enforced`),
+    getExact<NamespaceRules>(rulesPath(app)).catch(ignoreMissing),
+    getExact<Rows<InstanceRules>>(`${rulesPath(app)}/enforced`),
   ]);
   const candidates = await findCandidates(app, instances.map(({ ip }) => ip));
   const stored = toBook(history?.rules, history?.revision);
@@ -141,7 +144,7 @@ function plan(rules: EnforcedRules, after: RuleBook): { configs: [DataSource, Ru
 function publishToSource({ key, item }: DataSource, rules: Rule[], approval: Approval): Promise<unknown> {
   const indent = /^[ \t]+/m.exec(item?.live?.content ?? "")?.[0] ?? "  ";
   const about = { ...item?.live?.about, type: item?.live?.about.type || "json", author: "" };
-  const release = { ...about, content: `${JSON.stringify(rules, null, indent)}\n`, expected_md5: item?.live?.md5 ?? "" };
+  const release = { ...about, content: `${stringifyExact(rules, indent)}\n`, expected_md5: item?.live?.md5 ?? "" };
   return put(url(itemPath(key), { expected_version: item ? versionOf(item) : 0, ...approval.queryFor(key.namespace) }), release);
 }
 
