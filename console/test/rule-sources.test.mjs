@@ -90,6 +90,26 @@ testOnce("a change keeps the digits of other numbers, in a data source and on th
   }
 });
 
+testOnce("the configuration of another application on the same host is not the source", async (page) => {
+  await publish("cart-flow-rules", [rule("health", 10)]);
+  await start({ app: "cart", ip: "127.0.2.1", dataSources: { flow: "cart-flow-rules" } });
+  await start({ app: "neighbour", ip: "127.0.2.1", rules: { flow: [rule("health", 10)] } });
+  await open(page, "/rules/cart");
+  await shows(row(page, "health"), "cart-flow-rules");
+  await open(page, "/rules/neighbour");
+  await shows(row(page, "health"), "Application");
+});
+
+testOnce("instances that read different configurations have no clear source", async (page) => {
+  for (const [dataId, count] of [["two-flow-rules", 1], ["sentinel-two", 2]]) {
+    await publish(dataId, [rule("pay", count)]);
+    await start({ app: "two", dataSources: { flow: dataId } });
+  }
+  await open(page, "/rules/two");
+  await shows(row(page, "pay"), "Unclear");
+  await shows(await openDialog(page, "Add rule"), "the instances read different configurations");
+});
+
 test("the first rule goes to an empty data source", async (page, t, language) => {
   const app = `empty-${language}`;
   await publish(`limits-${language}`, []);

@@ -49,6 +49,6 @@ export async function startSentinel(node, { app, ip, rules = {}, dataSources = {
   const heartbeat = () => node.call(8719, "GET", `/registry/machine?${new URLSearchParams({ app, ip, port: server.address().port, v: "1.8.9" })}`);
   const timer = setInterval(() => heartbeat().catch(() => {}), 5000).unref();
   await heartbeat();
-  await until("the data sources", async () => (await node.get(`/config/v1/listeners?ip=${ip}`)).items.length === listeners.length);
+  await until("the data sources", async () => (await node.get(`/config/v1/listeners?ip=${ip}`)).items.length >= listeners.length);
   return instance;
 }

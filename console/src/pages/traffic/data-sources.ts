@@ -4,26 +4,18 @@
 // candidates are the lists that clients watch from the instances' addresses.
 // Source: alibaba/Sentinel:sentinel-extension/sentinel-datasource-nacos/.../NacosDataSource.java
 
-import { get, isJson, RequestError, session, url } from "../../lib";
-import type { ConfigItem, ListenedItem, ListenedList, Release } from "../../lib/api";
+import { get, isJson, RequestError, session, url, type Rows } from "../../lib";
+import type { ConfigItem, ListenedItem, ListenedList, Release, SentinelApplication } from "../../lib/api";
 import { itemName, itemPath, type ItemKey } from "../configs/item";
-import { areSameRules, includesRules } from "./compare";
 import { parseExact } from "./exact-json";
-import { isObject, type Kind, type Rule } from "./fields";
+import { isObject, type Rule } from "./fields";
+import { belongsToOther, isNamedAfter, kindByName } from "./source-matching";
 
-const ADDRESSES_MAX = 3;
+const ADDRESSES_MAX = 8;
 const CANDIDATES_MAX = 50;
 const OTHER_FORMATS = /\.(ya?ml|properties|xml|toml)$/i;
-/** The words by which data IDs name a kind, as in the dashboard's `APP-flow-rules` and in Spring Cloud Alibaba's `rule-type`. */
-const KIND_WORDS: [Kind, RegExp][] = [
-  ["gw-api-group", /api/],
-  ["gw-flow", /gw|gateway/],
-  ["param", /param/],
-  ["degrade", /degrade/],
-  ["system", /system/],
-  ["authority", /auth/],
-  ["flow", /flow/],
-];
+/** An instance can still report the previous rules for this long after a release. */
+const SPREADING_MS = 60_000;
 
 export interface DataSource {
   key: ItemKey;
@@ -32,6 +24,8 @@ export interface DataSource {
   rules: Rule[];
   /** The rules of the previous release, which an instance can still have. */
   previousRules: Rule[];
+  /** True if the current release may not have reached all clients yet. */
+  isSpreading: boolean;
   /** False if rewriting the list would lose comments, or would not reach the clients of a gray release. */
   isEditable: boolean;
 }
@@ -48,7 +42,7 @@ function parseRules(content: string): Rule[] | undefined {
   return list?.every(isObject) ? list : undefined;
 }
 
-async function readCandidate({ namespace, group, data_id }: ListenedItem, app: string): Promise<DataSource | undefined> {
+async function readCandidate({ namespace, group, data_id, is_current }: ListenedItem, app: string): Promise<DataSource | undefined> {
   const key = { namespace, group, data_id };
   const item = await get<ConfigItem>(itemPath(key)).catch(ignoreMissing);
   const content = item?.live?.content ?? "";
@@ -59,45 +53,33 @@ async function readCandidate({ namespace, group, data_id }: ListenedItem, app: s
   const previous = Math.max(0, ...(item?.earlier ?? []).map(({ number }) => number));
   const release = previous ? await get<Release>(`${itemPath(key)}/releases/${previous}`).catch(ignoreMissing) : undefined;
   const isEditable = (!content || isJson(content, "[")) && !Object.keys(item?.grays ?? {}).length;
-  return { key, item, rules, previousRules: parseRules(release?.content ?? "") ?? [], isEditable };
+  const isSpreading = !is_current || Date.now() - (item?.live?.at_ms ?? 0) < SPREADING_MS;
+  return { key, item, rules, previousRules: parseRules(release?.content ?? "") ?? [], isSpreading, isEditable };
 }
 
-/** Returns the lists of rules that clients watch from these addresses, and that the user may read. */
-export async function findCandidates(app: string, ips: string[]): Promise<DataSource[]> {
-  if (!session.shows("config")) return [];
-  const listen = (ip: string) => get<ListenedList>(url("/config/v1/listeners", { ip })).catch(ignoreMissing);
-  const lists = await Promise.all([...new Set(ips)].slice(0, ADDRESSES_MAX).map(listen));
-  const watched = new Map(lists.flatMap((list) => list?.items ?? []).map((item) => [itemName(item), item]));
+/** Returns the configurations that clients watch from an address, without those of the other applications there. */
+async function watchedAt(ip: string, app: string): Promise<ListenedItem[]> {
+  const list = await get<ListenedList>(url("/config/v1/listeners", { ip })).catch(ignoreMissing);
+  const items = list?.items.filter((item) => !OTHER_FORMATS.test(item.data_id)) ?? [];
+  if (!items.length) return [];
 
-  const possible = [...watched.values()].filter((item) => !OTHER_FORMATS.test(item.data_id));
+  const { rows } = await get<Rows<SentinelApplication>>(url("/quota/v1/machines", { contains: ip }));
+  const neighbours = rows.filter((machine) => machine.ip === ip).map((machine) => machine.app);
+  return items.filter((item) => !belongsToOther(item, app, neighbours));
+}
+
+/** Returns the lists of rules that clients watch from each of the first addresses, and that the user may read. */
+export async function findCandidates(app: string, ips: string[]): Promise<Map<string, DataSource[]>> {
+  if (!session.shows("config")) return new Map();
+  const addresses = [...new Set(ips)].slice(0, ADDRESSES_MAX);
+  const lists = await Promise.all(addresses.map(async (ip) => ({ ip, items: await watchedAt(ip, app) })));
+
+  // Of several listeners of one configuration, the map keeps the last, which must be one that lags if there is any.
+  const listened = lists.flatMap(({ items }) => items).sort((left, right) => Number(right.is_current) - Number(left.is_current));
+  const possible = [...new Map(listened.map((item) => [itemName(item), item])).values()];
   possible.sort((left, right) => Number(isNamedAfter(right, app)) - Number(isNamedAfter(left, app)));
+
   const candidates = await Promise.all(possible.slice(0, CANDIDATES_MAX).map((item) => readCandidate(item, app)));
-  return candidates.filter((candidate) => !!candidate);
-}
-
-const isNamedAfter = (key: ItemKey, app: string) => key.data_id.toLowerCase().includes(app.toLowerCase());
-
-/** Returns the kind if the data ID has only the application's name and words such as `flow-rules`. */
-function kindByName(key: ItemKey, app: string): Kind | undefined {
-  const rest = key.data_id.toLowerCase().replace(app.toLowerCase(), "");
-  const otherWords = rest.replace(/sentinel|rules?|json|flow|degrade|param|system|auth(ority)?|gw|gateway|api|group|[-_.]/g, "");
-  return isNamedAfter(key, app) && !otherWords ? KIND_WORDS.find(([, word]) => word.test(rest))?.[0] : undefined;
-}
-
-/** Returns the candidates that can be the source of the rules that an instance reports. Several mean that it is ambiguous. */
-export function matchingSources(candidates: DataSource[], app: string, kind: Kind, reported: Rule[]): DataSource[] {
-  const hasKindInName = ({ key }: DataSource) => kindByName(key, app) === kind;
-  const hasAppInName = ({ key }: DataSource) => isNamedAfter(key, app);
-  if (!reported.length) return candidates.filter((one) => hasKindInName(one) && !(one.rules.length && one.previousRules.length));
-
-  const tiers = [
-    (one: DataSource) => areSameRules(kind, one.rules, reported),
-    (one: DataSource) => areSameRules(kind, one.previousRules, reported),
-    // Sentinel skips invalid rules.
-    (one: DataSource) => includesRules(kind, one.rules, reported),
-  ];
-  const matches = candidates.filter((one) => tiers.some((tier) => tier(one)));
-  // Another application on the same host can have the same rules.
-  const narrow = (sources: DataSource[], isPreferred: (one: DataSource) => boolean) => (sources.some(isPreferred) ? sources.filter(isPreferred) : sources);
-  return [hasKindInName, hasAppInName, ...tiers].reduce(narrow, matches);
+  const byName = new Map(candidates.filter((one) => !!one).map((one) => [itemName(one.key), one]));
+  return new Map(lists.map(({ ip, items }) => [ip, [...new Set(items.map(itemName))].flatMap((name) => byName.get(name) ?? [])]));
 }

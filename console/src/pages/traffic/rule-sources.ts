@@ -7,24 +7,15 @@ import { approvalFlags, cli, isSame, pollWith, put, RequestError, scopes, send, 
 import type { InstanceRules, NamespaceRules } from "../../lib/api";
 import { itemName, itemPath, versionOf } from "../configs/item";
 import { areSameRules } from "./compare";
-import { findCandidates, ignoreMissing, matchingSources, type DataSource } from "./data-sources";
+import { findCandidates, ignoreMissing, type DataSource } from "./data-sources";
 import { parseExact, stringifyExact } from "./exact-json";
 import { isObject, KINDS, type Kind, type Rule } from "./fields";
 import { kindNames, m } from "./messages";
 import { commandOf, isShadow, publish, rulesPath, toBook, type RuleBook } from "./rule-book";
+import { findSource, type Report, type Source } from "./source-matching";
 
 /** By default, the token server reads the cluster rules of this group itself. */
 const TOKEN_SERVER_GROUP = "SENTINEL_GROUP";
-
-export type Source =
-  | { type: "node" }
-  | { type: "config"; config: DataSource }
-  /** The instances have these rules from their code, a file or another server. */
-  | { type: "application" }
-  /** No instance has a rule of this kind, or none is running. */
-  | { type: "none" }
-  /** A change could remove rules that the user does not see. */
-  | { type: "unclear"; reason: "unreachable" | "disagreement" | "ambiguous" };
 
 export interface EnforcedRules {
   app: string;
@@ -46,16 +37,10 @@ const blocking = (kind: Kind, rules: unknown) => listOf(rules).filter((rule) => 
 /** The node pushes a list unless it has only shadow rules. An empty list removes the instances' rules. */
 export const isManaged = (kind: Kind, rules: Rule[] | undefined) => Array.isArray(rules) && (!rules.length || blocking(kind, rules).length > 0);
 
-function findSource(app: string, kind: Kind, instances: InstanceRules[], candidates: DataSource[]): Source {
-  const lists = instances.filter(({ error }) => !error).map(({ rules }) => listOf(rules[kind]));
-  const reported = lists.find((list) => list.length) ?? [];
-  const [config, other] = matchingSources(candidates, app, kind, reported);
-
-  if (other) return { type: "unclear", reason: "ambiguous" };
-  if (config) return { type: "config", config };
-  if (lists.length < instances.length) return { type: "unclear", reason: "unreachable" };
-  if (lists.some((list) => !areSameRules(kind, list, reported))) return { type: "unclear", reason: "disagreement" };
-  return { type: reported.length ? "application" : "none" };
+/** Only some addresses are examined, so one instance of each distinct set of rules comes first. */
+function addressesOf(instances: InstanceRules[]): string[] {
+  const distinct = new Map(instances.map(({ rules, ip }) => [JSON.stringify(rules), ip]));
+  return [...distinct.values(), ...instances.map(({ ip }) => ip)];
 }
 
 const getExact = async <T>(target: string) => parseExact(await (await send("GET", target)).text()) as T;
@@ -65,13 +50,16 @@ export async function loadRules(app: string): Promise<EnforcedRules> {
     getExact<NamespaceRules>(rulesPath(app)).catch(ignoreMissing),
     getExact<Rows<InstanceRules>>(`${rulesPath(app)}/enforced`),
   ]);
-  const candidates = await findCandidates(app, instances.map(({ ip }) => ip));
+  const watchedByIp = await findCandidates(app, addressesOf(instances));
+  const candidates = [...new Set([...watchedByIp.values()].flat())];
+  const reportsOf = (kind: Kind): Report[] =>
+    instances.map(({ ip, rules, error }) => ({ rules: error ? undefined : listOf(rules[kind]), watched: watchedByIp.get(ip) ?? [] }));
   const stored = toBook(history?.rules, history?.revision);
 
   const local = { ...stored.local };
   const sources = {} as Record<Kind, Source>;
   for (const kind of KINDS) {
-    const source: Source = isManaged(kind, local[kind]) ? { type: "node" } : findSource(app, kind, instances, candidates);
+    const source: Source = isManaged(kind, local[kind]) ? { type: "node" } : findSource(app, kind, reportsOf(kind));
     sources[kind] = source;
     if (source.type === "node") continue;
 
