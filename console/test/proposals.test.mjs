@@ -161,6 +161,44 @@ test("a rule in a Nacos source needs the right on that configuration, and its ap
   assert.equal((await openProposals("public"))[0].name, `public/nacos.namespaces/new-${language}`);
 });
 
+testOnce("the token server's copy of a cluster rule follows its source only after the approval", {}, async (page) => {
+  const rule = { resource: "pay", count: 5, clusterMode: true, clusterConfig: { flowId: 77 } };
+  const servedCount = async () => (await node.get("/quota/v1/rules/bank")).rules.flow[0].count;
+  await protect("public", "DELETE");
+  await node.api("PUT", item("public", "bank-flow-rules"), { content: JSON.stringify([rule]) });
+  await node.api("PUT", "/quota/v1/rules/bank", { flow: [rule] });
+  await addLimitedUser(node, "olaf", "--namespace public --application bank --write");
+  instances.push(await startSentinel(node, { app: "bank", ip: "127.0.2.1", dataSources: { flow: "bank-flow-rules" } }));
+
+  async function editAs(user, count) {
+    await logIn(page, node, user);
+    await open(page, "/rules/bank");
+    const dialog = await openDialog(row(page, "pay"), "Edit");
+    await dialog.getByLabel("Threshold", { exact: true }).fill(count);
+    await submit(dialog);
+  }
+
+  async function updateCopy() {
+    await submit(await openDialog(page, "Update the copy"));
+    await button(page, "Update the copy").waitFor({ state: "detached" });
+  }
+
+  // Dana may write the configuration, but only read the application.
+  await editAs("dana", "6");
+  await shows(page, "copy of the cluster rules differs");
+  assert.deepEqual([await button(page, "Update the copy").isDisabled(), await servedCount()], [true, 5]);
+  await logIn(page, node, "olaf");
+  await open(page, "/rules/bank");
+  await updateCopy();
+
+  await protect("public");
+  await editAs("olaf", "7");
+  assert.deepEqual([await button(page, "Update the copy").count(), await servedCount()], [0, 6]);
+  await approve((await openProposals("public"))[0].id);
+  await updateCopy();
+  assert.equal(await servedCount(), 7);
+});
+
 test("an administrator protects a namespace, and finds an approval in the history", async (page, t, language) => {
   const namespace = `admin-${language}`;
   await node.api("PUT", item(namespace, "app.yaml"), { content: "a: 1\n" });

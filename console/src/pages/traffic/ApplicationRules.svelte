@@ -5,6 +5,7 @@
   import EditJson from "./EditJson.svelte";
   import InstanceWarnings from "./InstanceWarnings.svelte";
   import { m } from "./messages";
+  import OutdatedCopy from "./OutdatedCopy.svelte";
   import RollBackRules from "./RollBackRules.svelte";
   import { entriesOf, rulesPath, toBook } from "./rule-book";
   import { followRules } from "./rule-sources";
@@ -31,7 +32,7 @@
     <EditJson {app} known={rules.data} />
     <AddRule {app} known={rules.data} />
   {/snippet}
-  {#if rules.data}<InstanceWarnings rules={rules.data} />{/if}
+  {#if rules.data}<OutdatedCopy rules={rules.data} /><InstanceWarnings rules={rules.data} />{/if}
   <Tabs {tabs}>
     {#snippet children(tab)}
       {#if tab === "rules"}<RuleTable {app} {rules} />

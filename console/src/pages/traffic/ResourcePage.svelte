@@ -5,6 +5,7 @@
   import AddRule from "./AddRule.svelte";
   import Breakers from "./Breakers.svelte";
   import { m } from "./messages";
+  import OutdatedCopy from "./OutdatedCopy.svelte";
   import { responseMs } from "./resources";
   import { entriesOf, limitOf } from "./rule-book";
   import { followRules } from "./rule-sources";
@@ -34,6 +35,7 @@
     <a class="button" href={links.rules(app)}>{m.rulesOf(app)}</a>
     <AddRule {app} {resource} known={rules.data} {startsOpen} />
   {/snippet}
+  {#if rules.data}<OutdatedCopy rules={rules.data} />{/if}
   <TrafficCharts labels={{ app, resource, instance: machine.value }} {limit} />
   <RuleTable {app} {rules} {resource} />
   <Table label={m.machines} heading resource={reports} rows={reports.data} {columns} key={(report) => report.program} empty={m.idle}>

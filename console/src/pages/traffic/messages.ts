@@ -86,6 +86,16 @@ export const m = defineMessages({
     (address: string, kinds: string) => `${address} enforces other rules than those listed: ${kinds}.`,
     (address, kinds) => `${address} 实际生效的规则与列表不同：${kinds}。`,
   ],
+  copyDiffers: [
+    "The token server's copy of the cluster rules differs from the data source. The token server enforces its copy.",
+    "Token Server 上的集群规则副本与数据源不一致，当前生效的是该副本。",
+  ],
+  updateCopy: ["Update the copy", "更新副本"],
+  updateCopyEffect: [
+    "The cluster rules of the data source replace the token server's copy. Check the diff for rules that only the token server has.",
+    "将用数据源中的集群规则替换 Token Server 上的副本。请在对比中确认仅存在于 Token Server 的规则。",
+  ],
+  fromSource: ["From the data source", "来自数据源"],
   showEnforced: ["Show its rules", "查看其规则"],
   noRules: ["No rules", "没有规则"],
   ruleList: ["Rules", "规则"],

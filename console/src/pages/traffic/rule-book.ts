@@ -1,7 +1,7 @@
 // All rules of an application, and the requests that change them.
 //
 // The node keeps the rules that instances enforce (`local`) apart from those of the token server (`flow` and `param`). A cluster rule is
-// in both places: instances need it to request tokens. The console shows it once, and always changes both copies.
+// in both places: instances need it to request tokens. The console shows it once, and changes both copies together if it may.
 
 import { cli, formatValue, path, put, url } from "../../lib";
 import type { NamespaceRules, WrittenRules } from "../../lib/api";
@@ -9,7 +9,7 @@ import { stringifyExact, unmarked } from "./exact-json";
 import { applicable, FIELDS, isObject, KINDS, read, type Kind, type Rule, type RuleField } from "./fields";
 import { f, m } from "./messages";
 
-const CLUSTER_KINDS = ["flow", "param"] as const;
+export const CLUSTER_KINDS = ["flow", "param"] as const;
 
 export type Lists = Partial<Record<Kind, Rule[]>>;
 
@@ -37,7 +37,7 @@ export function toBook(rules: NamespaceRules["rules"] = {}, revision = 0): RuleB
 
 const differs = (a: unknown, b: unknown) => JSON.stringify(a) !== JSON.stringify(b);
 const ruleOf = (entry: Entry) => entry.rule;
-const servedEntry = (kind: Kind, rule: Rule): Entry => ({ kind, rule: { ...rule, clusterMode: true } });
+export const servedEntry = (kind: Kind, rule: Rule): Entry => ({ kind, rule: { ...rule, clusterMode: true } });
 
 export const valueOf = ({ kind, rule }: Entry, name: string) => read(FIELDS[kind], rule, name);
 export const isShadow = (entry: Entry) => valueOf(entry, "shadow") === true;

@@ -3,7 +3,8 @@
 // Sentinel replaces all rules of a kind at once, so each kind has exactly one source: the node, a configuration, or something in the
 // application that the node cannot see.
 
-import { approvalFlags, cli, isSame, pollWith, put, RequestError, scopes, send, url, type Approval, type Resource, type Rows, type Scope } from "../../lib";
+import { approvalFlags, cli, isProtected, isSame, pollWith, put, RequestError, scopes, send, session, url } from "../../lib";
+import type { Approval, Resource, Rows, Scope } from "../../lib";
 import type { InstanceRules, NamespaceRules } from "../../lib/api";
 import { itemName, itemPath, versionOf } from "../configs/item";
 import { areSameRules } from "./compare";
@@ -11,7 +12,7 @@ import { findCandidates, ignoreMissing, type DataSource } from "./data-sources";
 import { parseExact, stringifyExact } from "./exact-json";
 import { isObject, KINDS, type Kind, type Rule } from "./fields";
 import { kindNames, m } from "./messages";
-import { commandOf, isShadow, publish, rulesPath, toBook, type RuleBook } from "./rule-book";
+import { CLUSTER_KINDS, commandOf, flowIdOf, isShadow, nameOf, publish, rulesPath, servedEntry, toBook, valueOf, type RuleBook } from "./rule-book";
 import { findSource, type Report, type Source } from "./source-matching";
 
 /** By default, the token server reads the cluster rules of this group itself. */
@@ -112,20 +113,66 @@ function plan(rules: EnforcedRules, after: RuleBook): { configs: [DataSource, Ru
     const isChanged = changed.includes(kind);
     if (source.type === "node" || source.type === "none") continue;
 
+    let shadowRules = shadows(kind, after.local[kind]);
     if (source.type === "config") {
+      const { namespace, group } = source.config.key;
       if (isChanged) configs.push([source.config, blocking(kind, after.local[kind])]);
-      if (source.config.key.group === TOKEN_SERVER_GROUP && kind in node.cluster) node.cluster[kind] = rules.stored.cluster[kind];
+
+      // The token server's copy must not precede an approval. `updatedCopy` lets a user with the right update it later.
+      const updatesCopy = group !== TOKEN_SERVER_GROUP && !isProtected(namespace) && session.mayWrite(scopes.rules(rules.app));
+      const followsSource = !isSame(rules.book.local[kind], after.local[kind]);
+      if (kind in node.cluster && followsSource && !updatesCopy) node.cluster[kind] = rules.stored.cluster[kind];
+
+      // A shadow rule whose enforcement is only proposed stays, because a rejection would lose it.
+      if (isChanged && isProtected(namespace)) {
+        const names = shadowRules.map((rule) => nameOf({ kind, rule }));
+        const stored = shadows(kind, rules.stored.local[kind]);
+        const removed = stored.filter((rule) => !names.includes(nameOf({ kind, rule })));
+        const isOnlyRemoval = shadowRules.every((rule) => stored.some((old) => isSame(old, rule)));
+        shadowRules = isOnlyRemoval ? stored : [...shadowRules, ...removed];
+      }
     } else if (isChanged) {
       node.local[kind] ??= [];
       continue;
     }
 
     // The kind stays with its source. Only the node can have its shadow rules.
-    const shadowRules = shadows(kind, after.local[kind]);
     if (shadowRules.length) node.local[kind] = shadowRules;
     else delete node.local[kind];
   }
   return { configs, node };
+}
+
+/** Compares cluster rules, including the token server's window, which the form does not show. */
+function areSameClusterRules(kind: Kind, left: Rule[], right: Rule[]): boolean {
+  const windowOf = (rule: Rule) => {
+    const setting = (name: string, fallback: number) => Number(valueOf({ kind, rule }, `clusterConfig.${name}`) ?? fallback);
+    return `${flowIdOf({ kind, rule })} ${setting("sampleCount", 10)} ${setting("windowIntervalMs", 1000)}`;
+  };
+  return areSameRules(kind, left, right) && isSame(left.map(windowOf).sort(), right.map(windowOf).sort());
+}
+
+/** Returns the node's rules after the token server's copy is updated from the data sources, or nothing if it does not differ. */
+export function updatedCopy({ sources, stored }: EnforcedRules): RuleBook | undefined {
+  const cluster = { ...stored.cluster };
+  for (const kind of CLUSTER_KINDS) {
+    const source = sources[kind];
+    if (source.type !== "config") continue;
+
+    const idOf = (rule: Rule) => flowIdOf({ kind, rule });
+    const served = (rule: Rule) => servedEntry(kind, rule).rule;
+    const original = blocking(kind, source.config.rules).filter((rule) => idOf(rule) !== undefined);
+    const copy = stored.cluster[kind] ?? [];
+
+    if (source.config.key.group === TOKEN_SERVER_GROUP) {
+      // The token server needs no copy of this source, but a rule on the node overrides the one with the same ID.
+      const overrides = (rule: Rule) => original.some((one) => idOf(one) === idOf(rule) && !areSameClusterRules(kind, [one], [rule]));
+      cluster[kind] = copy.filter((rule) => !overrides(served(rule)));
+    } else if (!areSameClusterRules(kind, copy.map(served), original)) {
+      cluster[kind] = original;
+    }
+  }
+  return isSame(cluster, stored.cluster) ? undefined : { ...stored, cluster };
 }
 
 /** Publishes a list through the ordinary route of configurations, so the user's permissions and the namespace's approvals apply. */
