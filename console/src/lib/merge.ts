@@ -88,11 +88,23 @@ function applyHunks(base: string[], start: number, end: number, hunks: Hunk[]): 
   return [...changed, ...base.slice(hunks.at(-1)?.end ?? start, end)];
 }
 
+/** Returns true if `hunk` only inserts lines that an adjacent replacement of the other side adds too. */
+function isRepeatedBy(hunk: Hunk, other: Hunk): boolean {
+  const count = hunk.lines.length;
+  const replaced = other.end - other.start;
+  if (hunk.start < hunk.end || !replaced || other.lines.length < replaced + count) return false;
+  if (hunk.start === other.start) return isSame(hunk.lines, other.lines.slice(0, count));
+  return hunk.start === other.end && isSame(hunk.lines, other.lines.slice(-count));
+}
+
 export function mergeText(baseText: string, myText: string, theirText: string): Merged<string> {
   const split = (text: string) => (text ? text.split("\n") : []);
   const base = split(baseText);
-  const mine = new Set(hunksOf(base, split(myText)));
-  const hunks = [...hunksOf(base, split(theirText)), ...mine].sort((left, right) => left.start - right.start || left.end - right.end);
+  const myHunks = hunksOf(base, split(myText));
+  const theirHunks = hunksOf(base, split(theirText));
+  const notRepeated = (own: Hunk[], others: Hunk[]) => own.filter((hunk) => !others.some((other) => isRepeatedBy(hunk, other)));
+  const mine = new Set(notRepeated(myHunks, theirHunks));
+  const hunks = [...notRepeated(theirHunks, myHunks), ...mine].sort((left, right) => left.start - right.start || left.end - right.end);
 
   // A block has the hunks that share a line of the base. Both sides' identical insertions also form one block.
   const blocks: { start: number; end: number; hunks: Hunk[] }[] = [];
