@@ -102,6 +102,13 @@ export function obstacle({ sources }: EnforcedRules, kind: Kind): string | undef
   return source.type === "config" && !source.config.isEditable ? m.editInConfig(source.config.key.data_id) : undefined;
 }
 
+/** Keeps the shadow rules that a proposed change would remove. If it enforces one and is rejected, that rule would be lost. */
+function withoutRemovals(kind: Kind, stored: Rule[], changed: Rule[]): Rule[] {
+  if (changed.every((rule) => stored.some((old) => isSame(old, rule)))) return stored;
+  const names = changed.map((rule) => nameOf({ kind, rule }));
+  return [...changed, ...stored.filter((rule) => !names.includes(nameOf({ kind, rule })))];
+}
+
 /** Splits a change into the new lists of configurations and the node's new rules. */
 function plan(rules: EnforcedRules, after: RuleBook): { configs: [DataSource, Rule[]][]; node: RuleBook } {
   const changed = changedKinds(rules, after);
@@ -123,14 +130,7 @@ function plan(rules: EnforcedRules, after: RuleBook): { configs: [DataSource, Ru
       const followsSource = !isSame(rules.book.local[kind], after.local[kind]);
       if (kind in node.cluster && followsSource && !updatesCopy) node.cluster[kind] = rules.stored.cluster[kind];
 
-      // A shadow rule whose enforcement is only proposed stays, because a rejection would lose it.
-      if (isChanged && isProtected(namespace)) {
-        const names = shadowRules.map((rule) => nameOf({ kind, rule }));
-        const stored = shadows(kind, rules.stored.local[kind]);
-        const removed = stored.filter((rule) => !names.includes(nameOf({ kind, rule })));
-        const isOnlyRemoval = shadowRules.every((rule) => stored.some((old) => isSame(old, rule)));
-        shadowRules = isOnlyRemoval ? stored : [...shadowRules, ...removed];
-      }
+      if (isChanged && isProtected(namespace)) shadowRules = withoutRemovals(kind, shadows(kind, rules.stored.local[kind]), shadowRules);
     } else if (isChanged) {
       node.local[kind] ??= [];
       continue;

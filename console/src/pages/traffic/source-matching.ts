@@ -79,9 +79,8 @@ export function findSource(app: string, kind: Kind, reports: Report[]): Source {
   const reported = instances.find(({ rules }) => rules.length)?.rules ?? [];
   const config = instances.find(({ rules, matches }) => matches.length && (rules.length || !reported.length))?.matches[0];
   if (config) {
-    const readsOther = instances.some(({ watched, matches: [match] }) =>
-      match ? match !== config : !watched.includes(config) && watched.some(({ key }) => kindByName(key, app) === kind),
-    );
+    const watchesOther = ({ watched }: Report) => !watched.includes(config) && watched.some(({ key }) => kindByName(key, app) === kind);
+    const readsOther = instances.some(({ matches }) => matches.some((match) => match !== config)) || reports.some(watchesOther);
     return readsOther ? { type: "unclear", reason: "differentSources" } : { type: "config", config };
   }
 
