@@ -187,6 +187,9 @@ test("an object that was created or deleted meanwhile is a conflict", async (pag
   await save(dialog);
   await shows(dialog, t("An object with this name already exists.…"));
   assert.equal((await node.get(target)).config.write_queues, 2);
+  await dialog.getByLabel(t("Name")).fill("another");
+  await dialog.getByRole("alert").waitFor({ state: "detached" });
+  await dialog.getByLabel(t("Name")).fill(`new-${language}`);
   await dialog.getByRole("button", { name: t("Continue and replace it") }).click();
   await submit(dialog);
   assert.equal((await node.get(target)).config.write_queues, 8);
@@ -226,6 +229,55 @@ test("a configuration merges concurrent changes of its content and its tags", as
   assert.deepEqual([content, about.tags], ["a: 2\nb: 3\n", "theirs"]);
 });
 
+testOnce("a deleted configuration is created again from the whole input", async (page) => {
+  await node.api("PUT", item("gone.yaml"), { content: "a: 1\nb: 1\n", type: "yaml", tags: "kept" });
+  await open(page, "/configs/public/DEFAULT_GROUP/gone.yaml/edit");
+  await page.getByLabel("Description").fill("mine");
+  await node.api("DELETE", item("gone.yaml"));
+  await page.getByRole("button", { name: "Continue and create it again" }).click();
+  await submit(await openDialog(page, "Review and publish"));
+  const { content, about } = (await node.get(item("gone.yaml"))).live;
+  assert.deepEqual([content, about.tags, about.description], ["a: 1\nb: 1\n", "kept", "mine"]);
+});
+
+testOnce("another name withdraws the consent to replace a configuration", async (page) => {
+  await node.api("PUT", item("taken"), { content: "theirs" });
+  await open(page, "/configs/new");
+  await page.getByLabel("Data ID").fill("taken");
+  await fillEditor(page, "Content", "mine");
+  const dialog = await openDialog(page, "Review and publish");
+  await save(dialog);
+  await dialog.getByRole("button", { name: "Continue and replace it" }).click();
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+
+  await page.getByLabel("Data ID").fill("free");
+  await submit(await openDialog(page, "Review and publish"));
+  assert.deepEqual([(await node.get(item("taken"))).live.content, (await node.get(item("free"))).live.content], ["theirs", "mine"]);
+});
+
+testOnce("a gray release keeps a concurrent change of its audience, unless the user has changed it too", async (page) => {
+  const target = item("gray.yaml");
+  await node.api("PUT", target, { content: "a: 1\n" });
+  for (const [typed, continuation, expected] of [[undefined, "Merge and continue", 80], ["30", "Continue with my input", 30]]) {
+    await node.api("PUT", target, { content: "a: 2\n", audience: { percent: 10 } });
+    await open(page, "/configs/public/DEFAULT_GROUP/gray.yaml/edit?gray=true");
+    await fillEditor(page, "Content", "a: 3\n");
+    const dialog = await openDialog(page, "Review and publish");
+    const percent = dialog.getByRole("spinbutton");
+    if (typed) await percent.fill(typed);
+
+    await node.api("POST", `${target}/rollout`, { gray: "rollout", audience: { percent: 80 } });
+    await save(dialog);
+    await shows(dialog, "Audience: 80% of the clients");
+    await dialog.getByRole("button", { name: continuation }).click();
+    assert.equal(await percent.inputValue(), String(expected));
+    await submit(dialog);
+    const { audience, release } = (await node.get(target)).grays.rollout;
+    assert.deepEqual([audience, release.content], [{ percent: expected }, "a: 3\n"]);
+    await open(page, "/none");
+  }
+});
+
 test("Escape asks before it discards input, and Tab indents in an editor", async (page, t) => {
   await open(page, "/alerts?tab=rules");
   const dialog = await openDialog(page, t("Add rule file"));
@@ -240,6 +292,20 @@ test("Escape asks before it discards input, and Tab indents in an editor", async
   await shows(dialog, t("Your input has not been saved."));
   await dialog.getByRole("button", { name: t("Discard my input") }).click();
   await dialog.waitFor({ state: "detached" });
+});
+
+testOnce("the browser's Back button asks before it discards input", async (page) => {
+  await open(page, "/jobs");
+  await open(page, "/topics");
+  const dialog = await openDialog(page, "Create topic");
+  await dialog.getByLabel("Name").fill("unsaved");
+  await page.evaluate(() => history.back());
+  await dialog.getByRole("button", { name: "Keep editing" }).click();
+  assert.deepEqual([await dialog.getByLabel("Name").inputValue(), new URL(page.url()).hash], ["unsaved", "#/topics"]);
+
+  await page.evaluate(() => history.back());
+  await dialog.getByRole("button", { name: "Discard my input" }).click();
+  await page.getByRole("heading", { name: "Jobs", exact: true }).waitFor();
 });
 
 test("an expired login keeps the input, and offers to log in again", async (page, t, language) => {

@@ -62,6 +62,31 @@ testOnce("a user with one topic gets only the pages of topics", {}, async (page)
   for (const route of ["/topics/ledger", "/messages?topic=secret", "/cluster"]) await open(page, route);
 });
 
+testOnce("a new grant reaches an open page", {}, async (page) => {
+  await addLimitedUser(node, "nina", "--namespace prod");
+  await logIn(page, node, "nina");
+  await open(page, "/configs");
+  await assertDenied(button(row(page, "prod.yaml"), "Edit"), /prod/);
+
+  await node.shell(`diwan user grant nina --namespace dev,prod --write --admin ${node.host}`);
+  await row(page, "dev.yaml").waitFor();
+  await until("the enabled button", () => button(row(page, "prod.yaml"), "Edit").isEnabled());
+});
+
+testOnce("a user with one group starts in that group, and cannot export", {}, async (page) => {
+  await node.api("PUT", "/config/v1/items/dev/SHOP/shop.yaml", { content: "a: 1\n" });
+  await addLimitedUser(node, "gina", "--namespace dev/SHOP --write");
+  await logIn(page, node, "gina");
+  await open(page, "/configs");
+  await assertDenied(button(page, "Export"), /all groups/);
+
+  await button(page, "Create configuration").click();
+  await page.getByLabel("Data ID").fill("new.yaml");
+  await fillEditor(page, "Content", "a: 2\n");
+  await submit(await openDialog(page, "Review and publish"));
+  assert.equal(await contentOf("/config/v1/items/dev/SHOP/new.yaml"), "a: 2\n");
+});
+
 test("a developer edits dev but not prod, past a conflict and a format warning", async (page, t, language) => {
   const path = item("dev", `${language}.yaml`);
   await node.api("PUT", path, { content: "a: 1\nb: 1\nc: 1\n" });
@@ -162,6 +187,10 @@ test("an administrator gives, changes and revokes grants, and reads that in the 
   await submit(dialog);
 
   dialog = await fillGrant("application");
+  await dialog.getByLabel(t("Application")).fill("shop*");
+  await button(dialog, t("Add grant")).click();
+  await shows(dialog, t("This name matches nothing…"));
+  assert.deepEqual(await grants(), ["qa-17/* false"]);
   await dialog.getByLabel(t("Application")).fill("shop");
   await dialog.getByLabel(t("Permission")).selectOption({ index: 1 });
   await shows(dialog, `diwan user grant ${group} --application shop --sso-group --write`);

@@ -4,13 +4,18 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import ts from "typescript";
 
-function load(file) {
-  const source = readFileSync(new URL(`../src/${file}`, import.meta.url), "utf8");
-  const { outputText } = ts.transpileModule(source, { compilerOptions: { module: "esnext", target: "esnext" } });
-  return import(`data:text/javascript,${encodeURIComponent(outputText)}`);
+/** Compiles a module and the modules that it imports to a data URL. */
+function compile(file) {
+  const { outputText } = ts.transpileModule(readFileSync(file, "utf8"), { compilerOptions: { module: "esnext", target: "esnext" } });
+  const linked = outputText.replace(/from "(\.[^"]+)"/g, (_, path) => `from "${compile(new URL(`${path}.ts`, file))}"`);
+  return `data:text/javascript,${encodeURIComponent(linked)}`;
 }
+
+const load = (file) => import(compile(new URL(`../src/${file}`, import.meta.url)));
 const { isAllowed, scopes } = await load("lib/rights.ts");
 const { mergeText } = await load("lib/merge.ts");
+const { parseExact, stringifyExact } = await load("pages/traffic/exact-json.ts");
+const { belongsToOther, findSource } = await load("pages/traffic/source-matching.ts");
 const { durationTicks } = await load("ui/chart/ticks.ts");
 
 test("multi-line fields are merged line by line", () => {
@@ -26,10 +31,90 @@ test("multi-line fields are merged line by line", () => {
     ["abcd", "aMcd", "aTcD", "aMcD", true],
     ["abc", "ac", "aBc", "ac", true],
     ["abc", "aBc", "", "aBc", true],
+    ["abc", "Axbc", "aBC", "AxBC", false],
+    ["abc", "aBC", "Axbc", "AxBC", false],
+    ["abc", "bc", "aBxC", "BxC", false],
+    ["abc", "axbc", "ABC", "AxBC", false],
+    ["ab", "axb", "axB", "axB", false],
+    ["abc", "Mxbc", "TBC", "MxBC", true],
   ];
   const text = (letters) => [...letters].join("\n");
   for (const [base, mine, theirs, value, overlaps] of cases) {
     assert.deepEqual(mergeText(text(base), text(mine), text(theirs)), { value: text(value), overlaps }, `${base} ${mine} ${theirs}`);
+  }
+});
+
+test("a merge tells neighbouring settings apart by their names", () => {
+  const cases = [
+    ["host:a port:1 user:u", "host:b tls:on port:1 user:u", "host:a port:2 user:v", "host:b tls:on port:2 user:v", false],
+    ["host=a port=1 user=u", "host=a port=3 user=u", "host=a port=2 tls=on user=v", "host=a port=3 tls=on user=v", true],
+    ["host:a port:1", "host:b port:1", "tls:on host:a port:2 user:v", "tls:on host:b port:2 user:v", false],
+  ];
+  const text = (words) => words.replaceAll(" ", "\n");
+  for (const [base, mine, theirs, value, overlaps] of cases) {
+    assert.deepEqual(mergeText(text(base), text(mine), text(theirs)), { value: text(value), overlaps }, mine);
+  }
+});
+
+test("rules are written back with the same numbers and strings", () => {
+  const numbers = ["1834567890123456789", "-9007199254740993", "10.0", "0.12345678901234567890", "1e400", "-0", "7"];
+  const strings = ['"1834567890123456789"', '"a \\" 1.0"', '"\u20631.0"', '"\u2063\u2063"'];
+  for (const value of [...numbers, ...strings]) {
+    const text = `[{"id":${value},"list":[${value}]}]`;
+    assert.equal(stringifyExact(structuredClone(parseExact(text))), text);
+  }
+  assert.throws(() => parseExact("[01]"));
+});
+
+test("a configuration is the source of rules only if the instances agree on it", () => {
+  // Each letter is a rule.
+  const rulesOf = (letters) => [...letters].map((resource) => ({ resource, count: 1 }));
+  const config = (data_id, rules, previous = "", isSpreading = false) => ({
+    key: { data_id },
+    rules: rulesOf(rules),
+    previousRules: rulesOf(previous),
+    isSpreading,
+  });
+  const dev = config("own-flow-rules", "ab", "a");
+  const stage = config("own-flow-rules", "c");
+  const twin = config("own-flow-rules", "ab");
+  const spreading = config("limits", "ab", "a", true);
+  const shared = config("limits", "ab", "a");
+
+  // The expected source, and then each instance's rules with the configurations that are watched from its address.
+  const cases = [
+    ["application", ["a", config("cart-flow-rules", "ab")]],
+    ["application", ["a", config("shutdown-flow-rules", "ab")]],
+    ["application", ["a", shared]],
+    [spreading, ["a", spreading]],
+    [shared, ["ab", shared]],
+    [dev, ["b", dev]],
+    [dev, ["a", dev], ["ab", dev]],
+    [dev, ["x", dev], ["ab", dev], ["", dev], ["a"]],
+    ["differentSources", ["c", stage], ["ab", dev]],
+    ["differentSources", ["c", stage, dev], ["ab", stage, dev]],
+    ["differentSources", ["ab", twin], ["ab", dev]],
+    ["differentSources", ["ab", dev], ["x", stage]],
+    ["ambiguous", ["ab", twin, dev]],
+    ["disagreement", ["", config("own-flow-rules", "")], ["x"]],
+  ];
+  for (const [index, [expected, ...instances]] of cases.entries()) {
+    const source = findSource("own", "flow", instances.map(([rules, ...watched]) => ({ rules: rulesOf(rules), watched })));
+    assert.equal(source.config ?? source.reason ?? source.type, expected, `case ${index}`);
+  }
+});
+
+test("a configuration that is named after another application on the host belongs to it", () => {
+  const cases = [
+    ["cart-flow-rules", "own", true],
+    ["cart-flow-rules", "cart", false],
+    ["cart-admin-flow-rules", "cart", true],
+    ["cart-admin-flow-rules", "cart-admin", false],
+    ["own-gateway-flow-rules", "own", false],
+    ["limits", "own", false],
+  ];
+  for (const [data_id, app, expected] of cases) {
+    assert.equal(belongsToOther({ data_id }, app, ["own", "cart", "cart-admin", "gateway"]), expected, `${data_id} ${app}`);
   }
 });
 

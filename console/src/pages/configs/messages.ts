@@ -164,6 +164,10 @@ export const m = defineMessages({
     (count: number, namespace: string) => `This overwrites ${plural(count, "configuration")} in ${namespace}.`,
     (count, namespace) => `将覆盖 ${namespace} 中的 ${count} 个配置。`,
   ],
+  previewChanged: [
+    (names: string) => `Nothing was written, because these changed after the preview: ${names}. Check the new preview, and confirm again.`,
+    (names) => `以下配置在预览后已发生变化，因此未写入任何内容：${names}。请检查新的预览后再次确认。`,
+  ],
   aborted: [
     (count: number) => `Stopped at a conflict after publishing ${plural(count, "configuration")}.`,
     (count) => `遇到冲突已终止，已发布 ${count} 个配置。`,
@@ -251,6 +255,16 @@ export const m = defineMessages({
     "The configuration has changed since this proposal, so it cannot be approved. Close it, and propose the change again.",
     "提交申请后配置已被修改，因此无法批准。请关闭此申请并重新提交。",
   ],
+  outdatedDiff: [
+    "The diff compares the current configuration with what this proposal would make of it, so it can revert later changes. Copy what you still need.",
+    "下面对比的是当前配置与应用此申请后的结果，其中可能包含对后续修改的撤销。请复制仍然需要的内容。",
+  ],
+  outdatedWithoutDiff: [
+    "There is no diff, because this proposal cannot be applied to the current configuration or would change nothing.",
+    "此申请无法应用于当前配置，或不会带来任何变更，因此没有可对比的内容。",
+  ],
+  asProposed: ["With this proposal", "应用此申请后"],
+  wouldRemoveRelease: ["The proposal would remove this release.", "此申请会移除此版本。"],
   decisionNeedsLogin: ["To decide, log in at the console's HTTPS port.", "如需审批，请通过控制台的 HTTPS 端口登录。"],
 
   formatWarning: ["Spring may fail to load this content.", "Spring 可能无法加载此内容。"],

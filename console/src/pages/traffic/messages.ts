@@ -73,6 +73,10 @@ export const m = defineMessages({
     (kind: string) => `${kind}: several configurations have these rules. Edit the application's own on the page Configurations.`,
     (kind) => `${kind}：多个配置包含这些规则。请在配置管理页面中编辑属于该应用的配置。`,
   ],
+  differentSources: [
+    (kind: string) => `${kind}: the instances read different configurations. Edit each of them on the page Configurations.`,
+    (kind) => `${kind}：各实例读取的配置不同。请在配置管理页面中分别编辑这些配置。`,
+  ],
   editInConfig: [
     (name: string) => `${name} has comments or a gray release. Edit it as a configuration:`,
     (name) => `${name} 含有注释或正在灰度发布，请以配置的方式编辑：`,
@@ -82,6 +86,16 @@ export const m = defineMessages({
     (address: string, kinds: string) => `${address} enforces other rules than those listed: ${kinds}.`,
     (address, kinds) => `${address} 实际生效的规则与列表不同：${kinds}。`,
   ],
+  copyDiffers: [
+    "The token server's copy of the cluster rules differs from the data source. The token server enforces its copy.",
+    "Token Server 上的集群规则副本与数据源不一致，当前生效的是该副本。",
+  ],
+  updateCopy: ["Update the copy", "更新副本"],
+  updateCopyEffect: [
+    "The cluster rules of the data source replace the token server's copy. Check the diff for rules that only the token server has.",
+    "将用数据源中的集群规则替换 Token Server 上的副本。请在对比中确认仅存在于 Token Server 的规则。",
+  ],
+  fromSource: ["From the data source", "来自数据源"],
   showEnforced: ["Show its rules", "查看其规则"],
   noRules: ["No rules", "没有规则"],
   ruleList: ["Rules", "规则"],
@@ -106,6 +120,7 @@ export const m = defineMessages({
     (resource, app) => `${resource} 的规则将退出影子模式，${app} 的所有实例开始拦截调用。`,
   ],
   editJson: ["Edit as JSON", "编辑 JSON"],
+  tooManyDigits: ["This field would round the number. Use \"Edit as JSON\".", "此输入框会对该数字进行舍入，请使用“编辑 JSON”。"],
   notAnObject: ["Expected an object with one list of rules for each kind.", "应为一个对象，其中每种规则对应一个列表。"],
   current: ["Current", "当前版本"],
   edited: ["Edited", "编辑后"],

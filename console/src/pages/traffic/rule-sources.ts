@@ -3,27 +3,20 @@
 // Sentinel replaces all rules of a kind at once, so each kind has exactly one source: the node, a configuration, or something in the
 // application that the node cannot see.
 
-import { approvalFlags, cli, get, isSame, pollWith, put, RequestError, scopes, url, type Approval, type Resource, type Rows, type Scope } from "../../lib";
+import { approvalFlags, cli, isProtected, isSame, pollWith, put, RequestError, scopes, send, session, url } from "../../lib";
+import type { Approval, Resource, Rows, Scope } from "../../lib";
 import type { InstanceRules, NamespaceRules } from "../../lib/api";
 import { itemName, itemPath, versionOf } from "../configs/item";
 import { areSameRules } from "./compare";
-import { findCandidates, ignoreMissing, matchingSources, type DataSource } from "./data-sources";
+import { findCandidates, ignoreMissing, type DataSource } from "./data-sources";
+import { parseExact, stringifyExact } from "./exact-json";
 import { isObject, KINDS, type Kind, type Rule } from "./fields";
 import { kindNames, m } from "./messages";
-import { commandOf, isShadow, publish, rulesPath, toBook, type RuleBook } from "./rule-book";
+import { CLUSTER_KINDS, commandOf, flowIdOf, isShadow, nameOf, publish, rulesPath, servedEntry, toBook, valueOf, type RuleBook } from "./rule-book";
+import { findSource, type Report, type Source } from "./source-matching";
 
 /** By default, the token server reads the cluster rules of this group itself. */
 const TOKEN_SERVER_GROUP = "SENTINEL_GROUP";
-
-export type Source =
-  | { type: "node" }
-  | { type: "config"; config: DataSource }
-  /** The instances have these rules from their code, a file or another server. */
-  | { type: "application" }
-  /** No instance has a rule of this kind, or none is running. */
-  | { type: "none" }
-  /** A change could remove rules that the user does not see. */
-  | { type: "unclear"; reason: "unreachable" | "disagreement" | "ambiguous" };
 
 export interface EnforcedRules {
   app: string;
@@ -45,30 +38,29 @@ const blocking = (kind: Kind, rules: unknown) => listOf(rules).filter((rule) => 
 /** The node pushes a list unless it has only shadow rules. An empty list removes the instances' rules. */
 export const isManaged = (kind: Kind, rules: Rule[] | undefined) => Array.isArray(rules) && (!rules.length || blocking(kind, rules).length > 0);
 
-function findSource(app: string, kind: Kind, instances: InstanceRules[], candidates: DataSource[]): Source {
-  const lists = instances.filter(({ error }) => !error).map(({ rules }) => listOf(rules[kind]));
-  const reported = lists.find((list) => list.length) ?? [];
-  const [config, other] = matchingSources(candidates, app, kind, reported);
-
-  if (other) return { type: "unclear", reason: "ambiguous" };
-  if (config) return { type: "config", config };
-  if (lists.length < instances.length) return { type: "unclear", reason: "unreachable" };
-  if (lists.some((list) => !areSameRules(kind, list, reported))) return { type: "unclear", reason: "disagreement" };
-  return { type: reported.length ? "application" : "none" };
+/** Only some addresses are examined, so one instance of each distinct set of rules comes first. */
+function addressesOf(instances: InstanceRules[]): string[] {
+  const distinct = new Map(instances.map(({ rules, ip }) => [JSON.stringify(rules), ip]));
+  return [...distinct.values(), ...instances.map(({ ip }) => ip)];
 }
+
+const getExact = async <T>(target: string) => parseExact(await (await send("GET", target)).text()) as T;
 
 export async function loadRules(app: string): Promise<EnforcedRules> {
   const [history, { rows: instances }] = await Promise.all([
-    get<NamespaceRules>(rulesPath(app)).catch(ignoreMissing),
-    get<Rows<InstanceRules>>(`${rulesPath(app)}/enforced`),
+    getExact<NamespaceRules>(rulesPath(app)).catch(ignoreMissing),
+    getExact<Rows<InstanceRules>>(`${rulesPath(app)}/enforced`),
   ]);
-  const candidates = await findCandidates(app, instances.map(({ ip }) => ip));
+  const watchedByIp = await findCandidates(app, addressesOf(instances));
+  const candidates = [...new Set([...watchedByIp.values()].flat())];
+  const reportsOf = (kind: Kind): Report[] =>
+    instances.map(({ ip, rules, error }) => ({ rules: error ? undefined : listOf(rules[kind]), watched: watchedByIp.get(ip) ?? [] }));
   const stored = toBook(history?.rules, history?.revision);
 
   const local = { ...stored.local };
   const sources = {} as Record<Kind, Source>;
   for (const kind of KINDS) {
-    const source: Source = isManaged(kind, local[kind]) ? { type: "node" } : findSource(app, kind, instances, candidates);
+    const source: Source = isManaged(kind, local[kind]) ? { type: "node" } : findSource(app, kind, reportsOf(kind));
     sources[kind] = source;
     if (source.type === "node") continue;
 
@@ -110,6 +102,13 @@ export function obstacle({ sources }: EnforcedRules, kind: Kind): string | undef
   return source.type === "config" && !source.config.isEditable ? m.editInConfig(source.config.key.data_id) : undefined;
 }
 
+/** Keeps the shadow rules that a proposed change would remove. If it enforces one and is rejected, that rule would be lost. */
+function withoutRemovals(kind: Kind, stored: Rule[], changed: Rule[]): Rule[] {
+  if (changed.every((rule) => stored.some((old) => isSame(old, rule)))) return stored;
+  const names = changed.map((rule) => nameOf({ kind, rule }));
+  return [...changed, ...stored.filter((rule) => !names.includes(nameOf({ kind, rule })))];
+}
+
 /** Splits a change into the new lists of configurations and the node's new rules. */
 function plan(rules: EnforcedRules, after: RuleBook): { configs: [DataSource, Rule[]][]; node: RuleBook } {
   const changed = changedKinds(rules, after);
@@ -121,27 +120,66 @@ function plan(rules: EnforcedRules, after: RuleBook): { configs: [DataSource, Ru
     const isChanged = changed.includes(kind);
     if (source.type === "node" || source.type === "none") continue;
 
+    let shadowRules = shadows(kind, after.local[kind]);
     if (source.type === "config") {
+      const { namespace, group } = source.config.key;
       if (isChanged) configs.push([source.config, blocking(kind, after.local[kind])]);
-      if (source.config.key.group === TOKEN_SERVER_GROUP && kind in node.cluster) node.cluster[kind] = rules.stored.cluster[kind];
+
+      // The token server's copy must not precede an approval. `updatedCopy` lets a user with the right update it later.
+      const updatesCopy = group !== TOKEN_SERVER_GROUP && !isProtected(namespace) && session.mayWrite(scopes.rules(rules.app));
+      const followsSource = !isSame(rules.book.local[kind], after.local[kind]);
+      if (kind in node.cluster && followsSource && !updatesCopy) node.cluster[kind] = rules.stored.cluster[kind];
+
+      if (isChanged && isProtected(namespace)) shadowRules = withoutRemovals(kind, shadows(kind, rules.stored.local[kind]), shadowRules);
     } else if (isChanged) {
       node.local[kind] ??= [];
       continue;
     }
 
     // The kind stays with its source. Only the node can have its shadow rules.
-    const shadowRules = shadows(kind, after.local[kind]);
     if (shadowRules.length) node.local[kind] = shadowRules;
     else delete node.local[kind];
   }
   return { configs, node };
 }
 
+/** Compares cluster rules, including the token server's window, which the form does not show. */
+function areSameClusterRules(kind: Kind, left: Rule[], right: Rule[]): boolean {
+  const windowOf = (rule: Rule) => {
+    const setting = (name: string, fallback: number) => Number(valueOf({ kind, rule }, `clusterConfig.${name}`) ?? fallback);
+    return `${flowIdOf({ kind, rule })} ${setting("sampleCount", 10)} ${setting("windowIntervalMs", 1000)}`;
+  };
+  return areSameRules(kind, left, right) && isSame(left.map(windowOf).sort(), right.map(windowOf).sort());
+}
+
+/** Returns the node's rules after the token server's copy is updated from the data sources, or nothing if it does not differ. */
+export function updatedCopy({ sources, stored }: EnforcedRules): RuleBook | undefined {
+  const cluster = { ...stored.cluster };
+  for (const kind of CLUSTER_KINDS) {
+    const source = sources[kind];
+    if (source.type !== "config") continue;
+
+    const idOf = (rule: Rule) => flowIdOf({ kind, rule });
+    const served = (rule: Rule) => servedEntry(kind, rule).rule;
+    const original = blocking(kind, source.config.rules).filter((rule) => idOf(rule) !== undefined);
+    const copy = stored.cluster[kind] ?? [];
+
+    if (source.config.key.group === TOKEN_SERVER_GROUP) {
+      // The token server needs no copy of this source, but a rule on the node overrides the one with the same ID.
+      const overrides = (rule: Rule) => original.some((one) => idOf(one) === idOf(rule) && !areSameClusterRules(kind, [one], [rule]));
+      cluster[kind] = copy.filter((rule) => !overrides(served(rule)));
+    } else if (!areSameClusterRules(kind, copy.map(served), original)) {
+      cluster[kind] = original;
+    }
+  }
+  return isSame(cluster, stored.cluster) ? undefined : { ...stored, cluster };
+}
+
 /** Publishes a list through the ordinary route of configurations, so the user's permissions and the namespace's approvals apply. */
 function publishToSource({ key, item }: DataSource, rules: Rule[], approval: Approval): Promise<unknown> {
   const indent = /^[ \t]+/m.exec(item?.live?.content ?? "")?.[0] ?? "  ";
   const about = { ...item?.live?.about, type: item?.live?.about.type || "json", author: "" };
-  const release = { ...about, content: `${JSON.stringify(rules, null, indent)}\n`, expected_md5: item?.live?.md5 ?? "" };
+  const release = { ...about, content: `${stringifyExact(rules, indent)}\n`, expected_md5: item?.live?.md5 ?? "" };
   return put(url(itemPath(key), { expected_version: item ? versionOf(item) : 0, ...approval.queryFor(key.namespace) }), release);
 }
 
