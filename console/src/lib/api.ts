@@ -1293,7 +1293,7 @@ export interface Proposal {
   state: ProposalState;
   decided_by: string | null;
   decided_ms: number | null;
-  /** The effects of an approval. Only a pending proposal that is read alone has them. */
+  /** The effects on the current configuration. Lists and decided proposals have none. */
   differences: ProposedDifference[];
 }
 
