@@ -54,7 +54,7 @@ const IGNORED_VERBS: [&str; 23] = [
     "stop",
     "unlock",
 ];
-const VERBS_WITHOUT_PARENTHESES: [&str; 6] = ["begin", "commit", "lock", "start", "unlock", "use"];
+const VERBS_WITHOUT_PARENTHESES: [&str; 5] = ["begin", "commit", "lock", "start", "unlock"];
 /// Settings with which a backslash in a string is not an escape.
 const LITERAL_BACKSLASH_SETTINGS: [&str; 2] =
     ["no_backslash_escapes", "standard_conforming_strings"];
@@ -238,8 +238,6 @@ impl Script {
         let delimiter_count = statement.lines().filter(is_delimiter).count();
         if delimiter_count > 0 {
             self.is_in_routine ^= delimiter_count % 2 == 1;
-        } else if !self.is_in_routine && contains_rows(&statement) {
-            return Err(missing_insert_error(chunk));
         } else if tokens.accept_word(&["use"]) {
             let name = statement["use".len()..].trim().trim_matches(['`', '"']);
             name.clone_into(&mut self.current_database);
@@ -247,6 +245,8 @@ impl Script {
             return Err(invalid(
                 "this is not a statement of a MySQL dump; check the line before it too",
             ));
+        } else if !self.is_in_routine && contains_rows(&statement) {
+            return Err(missing_insert_error(chunk));
         } else if tokens.accept_word(&["drop"]) && tokens.accept_word(&["database", "schema"]) {
             self.databases.remove(last_name);
         } else if LITERAL_BACKSLASH_SETTINGS
