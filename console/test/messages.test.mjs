@@ -40,6 +40,8 @@ test("task 14: create a topic, send a message and see it arrive", async (page) =
   assert.equal((await node.get("/mq/v1/messages?key=refund-1")).messages[0].body, "from the console");
   await broker.send("refunds", "from a producer");
   await row(page, "from a producer").waitFor();
+  // The count arrives separately, and does not change behind an open dialog.
+  await page.getByRole("link", { name: /^Messages\s*2$/ }).waitFor();
 
   dialog = await openDialog(page, "Delete");
   await shows(dialog, "This deletes the topic refunds and its 2 messages");

@@ -82,7 +82,7 @@ function hunksOf(base: string[], changed: string[]): Hunk[] {
   });
 }
 
-/** Returns the lines of `base` from `start` to `end` after the hunks, which must be sorted and lie in that range. */
+/** Returns the lines of `base` from `start` to `end` after the hunks, which must be sorted and within that range. */
 function applyHunks(base: string[], start: number, end: number, hunks: Hunk[]): string[] {
   const changed = hunks.flatMap((hunk, index) => [...base.slice(hunks[index - 1]?.end ?? start, hunk.start), ...hunk.lines]);
   return [...changed, ...base.slice(hunks.at(-1)?.end ?? start, end)];
