@@ -23,12 +23,14 @@ It also avoids these bugs of 2.42:
 4. `timestamp` can miss the sample of a selector that has both `offset` and `@`.
 5. A subquery is evaluated up to the end of the query's range. If that is after the last step, the query can fail because
    of samples that no step uses.
+6. A subquery with an offset shifts an `@` inside it, if the subquery's first step is the start of the query.
 """
 
 import itertools
 import json
 import math
 import random
+import re
 import sys
 import time
 from collections.abc import Iterator
@@ -126,6 +128,11 @@ def modifiers() -> str:
     return offset() + (f" @ {at}" if chance.random() < 0.1 else "")
 
 
+def with_modifiers(window: str, suffix: str) -> str:
+    """Appends the modifiers to a range or a subquery, but no offset to a subquery that contains `@`."""
+    return window + (re.sub(r" offset \S+", "", suffix) if "@" in window else suffix)
+
+
 def selector(name: str = "") -> Expression:
     name = name or pick("requests_total temperature temperature state state unusual")
     matchers = ['job="api"', 'job!="db"', 'job=~"a.*|web"', 'instance!~"[ab].*"', 'zone=""', 'zone!=""', 'zone=~"east|"', 'job=~"(?i)DB|we"']
@@ -165,7 +172,7 @@ def over_time(depth: int) -> Expression:
     else:
         inner = selector()
         unshifted = f"{inner}[{duration()}]"
-    window = unshifted + modifiers()
+    window = with_modifiers(unshifted, modifiers())
     choices = [
         replace(inner, text=f"{pick('sum min max last')}_over_time({window})"),
         Expression(f"{pick('count present absent')}_over_time({window})"),
@@ -176,7 +183,7 @@ def over_time(depth: int) -> Expression:
         choices += [
             Expression(f"{pick('avg_over_time stddev_over_time stdvar_over_time deriv')}({window})", False),
             Expression(f"quantile_over_time({pick('0 0.25 0.5 0.9 1 -1 2')}, {window})", False, False),
-            Expression(f"predict_linear({unshifted}{offset()}, {pick('0 60 -600')})", False),
+            Expression(f"predict_linear({with_modifiers(unshifted, offset())}, {pick('0 60 -600')})", False),
         ]
     return chance.choice(choices)
 
@@ -293,7 +300,7 @@ def random_request() -> tuple[str, dict[str, Any]]:
         case 0:
             query = f"{selector()}[{duration()}]{modifiers()}"
         case 1:
-            query = f"({query})[{duration()}:10s]{modifiers()}"
+            query = with_modifiers(f"({query})[{duration()}:10s]", modifiers())
         case 2:
             query = f"{pick('sort sort_desc')}({query})"
         case 3 | 4 | 5 | 6:
