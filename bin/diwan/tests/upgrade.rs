@@ -98,7 +98,8 @@ fn released_binary() -> Command {
 /// Starts three nodes of the release with one additional environment variable.
 fn start_released_cluster(root: &Path, name: &str, value: &str) -> Cluster {
     let cluster = Cluster::start(root, 3, |_| {
-        node_builder().program(released_binary()).env(name, value)
+        let builder = node_builder().program(released_binary());
+        builder.stable_leader().env(name, value)
     });
     cluster.wait_for_roles();
     cluster
@@ -200,7 +201,8 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
         if let Some(index) = upgraded.checked_sub(1) {
             assert_eq!(nodes[index].stop(), Some(0), "{}", nodes[index].log());
             nodes[index].restart_with(diwan());
-            nodes.wait_for_roles();
+            // A log that the release lacks cannot commit before the other nodes are upgraded.
+            nodes.iter().for_each(Node::wait_for_roles);
         }
 
         if upgraded == 1 && !release_supports_limit {

@@ -115,7 +115,7 @@ async fn rocketmq_commands_accept_exactly_the_listed_callers() {
 }
 
 /// Returns a minimal request for `method` that names the topic `orders` and the group `billing`,
-/// where the request has such fields.
+/// if it has fields for them.
 fn grpc_request_body(method: &str) -> Vec<u8> {
     let resource = |name: &str| {
         Some(proto::Resource {
