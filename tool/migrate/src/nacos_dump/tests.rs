@@ -193,7 +193,7 @@ fn a_statement_that_would_lose_or_change_rows_names_its_line() {
         ),
         (
             INSERT.replace("INSERT", "INSRT") + row + ";",
-            "not a statement",
+            "corrupt INSERT",
         ),
         (
             "LOAD DATA INFILE 'a' INTO TABLE config_info;".to_owned(),
