@@ -6,9 +6,13 @@ import { queryString, type Query } from "./request";
 /** The pages that had another name in release 0.1. Bookmarks may still have those names. */
 const RENAMED = new Map(Object.entries({ overview: "", configuration: "configs", queues: "topics", limits: "rules" }));
 
+/** The state of each history entry that was shown. Only Back and Forward arrive at an entry that already has it. */
+const VISITED = "visited";
+
 function currentHash(): string {
   const renamed = RENAMED.get(location.hash.split(/[/?]/)[1] ?? "");
   if (renamed !== undefined) history.replaceState(null, "", `#/${renamed}`);
+  if (history.state !== VISITED) history.replaceState(VISITED, "");
   return location.hash;
 }
 
@@ -18,7 +22,8 @@ export const leaveGuards = new Set<() => boolean>();
 
 window.addEventListener("hashchange", () => {
   // The browser has already moved and cannot be stopped, so the current page is put on top of the target.
-  if (location.hash !== hash && [...leaveGuards].some((stays) => stays())) history.pushState(null, "", hash || "#");
+  const isBackOrForward = history.state === VISITED && location.hash !== hash;
+  if (isBackOrForward && [...leaveGuards].some((stays) => stays())) history.pushState(VISITED, "", hash || "#");
   else hash = currentHash();
 });
 
@@ -49,7 +54,7 @@ export function href(segments: string | (string | number)[], query: Query = {}):
 }
 
 export function navigate(link: string, { replace = false } = {}): void {
-  if (replace) history.replaceState(null, "", link);
+  if (replace) history.replaceState(VISITED, "", link);
   else location.hash = link;
   hash = location.hash;
 }

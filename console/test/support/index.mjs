@@ -25,8 +25,6 @@ export async function setup(options) {
     if (page.url().includes(node.host)) {
       // The route changes in the same task as the URL, so `settled` cannot see the previous page.
       await page.evaluate((hash) => {
-        // A dialog with input would ask before the page is left.
-        for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
         location.hash = hash;
         dispatchEvent(new HashChangeEvent("hashchange"));
       }, `#${route}`);
