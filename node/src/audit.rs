@@ -252,7 +252,8 @@ impl Audit {
         // The URI of an HTTP/2 request also has the scheme and the host.
         let target = request.uri().path_and_query();
         let what = target.map(ToString::to_string).unwrap_or_default();
-        if !has_details(request.method(), request.uri()) || what.len() > PATH_CHARS_MAX {
+        let is_truncated = request.uri().path().len() > PATH_CHARS_MAX;
+        if is_truncated || !has_details(request.method(), request.uri()) {
             return self
                 .run_and_record(from, request, what, true, handler)
                 .await;

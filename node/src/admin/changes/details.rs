@@ -95,6 +95,7 @@ mod tests {
             ),
         ] {
             let uri = format!("/config/v1/{target}").parse().unwrap();
+
             assert!(has_details(&Method::PUT, &uri));
             assert_eq!(
                 describe_with_details(&uri, body.as_bytes()).unwrap().en,
