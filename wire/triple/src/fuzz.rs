@@ -5,15 +5,20 @@ use bytes::Bytes;
 
 use crate::{Deframer, RequestWrapper, ResponseWrapper, Status, frame_message, parse_timeout};
 
-/// Returns the messages of a stream that arrives in chunks of `size` bytes.
+/// Returns the messages of a stream that arrives in chunks of `size` bytes. The first error
+/// ends the stream.
 fn split_messages(stream: &[u8], size: usize) -> Vec<Bytes> {
     let mut deframer = Deframer::new(1 << 20);
     let mut messages = Vec::new();
     deframer.accept_gzip();
     for chunk in stream.chunks(size) {
         deframer.push(Bytes::copy_from_slice(chunk));
-        while let Ok(Some(message)) = deframer.next_message() {
-            messages.push(message);
+        loop {
+            match deframer.next_message() {
+                Ok(Some(message)) => messages.push(message),
+                Ok(None) => break,
+                Err(_) => return messages,
+            }
         }
     }
     messages
@@ -104,6 +109,15 @@ mod tests {
             read_message(Bytes::from_static(&[1, 0, 0, 0, 1, 7])),
             Err(FramingError::Gzip)
         );
+    }
+
+    #[test]
+    fn a_message_that_is_not_gzip_ends_the_stream_in_any_chunking() {
+        let mut stream = seeds().remove(0);
+        stream[0] = 1;
+        for size in 1..=stream.len() {
+            assert!(split_messages(&stream, size).is_empty(), "{size}");
+        }
     }
 
     proptest! {
