@@ -7,7 +7,6 @@
   import { grantKinds, m } from "./messages";
 
   const list = pagedList<Rows<UserGrant>>("/config/v1/grants", () => ({ nacos_roles: true }), { intervalMs: 5000 });
-  const rowKey = (grant: UserGrant) => JSON.stringify([grantPath(grant), grant.nacos_role, grant.item, grant.writes && !!grant.nacos_role]);
   const columns: Column<UserGrant>[] = [
     { title: m.holder, sort: "user" },
     { title: m.objects, sort: "namespace" },
@@ -17,7 +16,7 @@
   ];
 </script>
 
-<Table label={m.grants} {list} rows={list.data?.rows} {columns} key={rowKey} search={common.search} empty={m.noGrants} emptyHint={m.grantsHint}>
+<Table label={m.grants} {list} rows={list.data?.rows} {columns} key={grantPath} search={common.search} empty={m.noGrants} emptyHint={m.grantsHint}>
   {#snippet toolbar()}<span class="push"></span><GrantAction />{/snippet}
   {#snippet row(grant)}
     {@const form = toForm(grant)}
