@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use diwan_storage_log::RequiredObject;
@@ -32,6 +32,12 @@ pub enum CopyError {
          again once `diwan cluster status` shows a leader"
     )]
     NoLeader(String),
+    /// This node lacks acknowledged writes, and is not catching up.
+    #[error(
+        "log {0}: this node lags behind the leader and is not catching up, for example because \
+         its disk is full; use another node, or see `diwan cluster status`"
+    )]
+    Lagging(String),
     /// This node is not a member, so its log may be incomplete.
     #[error(
         "log {0}: this node is not a member; use a node that is, or finish `diwan cluster add`"
@@ -214,8 +220,8 @@ impl NodeHandle {
     ///
     /// # Errors
     ///
-    /// Fails if this node is not a member, no leader is known within `timeout`, or the snapshot
-    /// cannot be opened.
+    /// Fails if this node is not a member, no leader is known within `timeout`, this node lags and
+    /// applies no entry for `timeout`, or the snapshot cannot be opened.
     pub fn copy_log(&self, group: &str, timeout: Duration) -> Result<Option<LogCopy>, CopyError> {
         let host = self.of(group);
         let started = Instant::now();
@@ -233,7 +239,7 @@ impl NodeHandle {
                 }),
             });
 
-            match receiver.recv().map_err(|_| CopyError::Stopped)? {
+            match host.receive_while_applying(group, &receiver, timeout) {
                 Err(CopyError::NoLeader(_)) if started.elapsed() < timeout => {
                     std::thread::sleep(RETRY_DELAY);
                     continue;
@@ -243,6 +249,39 @@ impl NodeHandle {
 
             return self.capture_log(group, CopyEnd::Applied, timeout);
         }
+    }
+
+    /// Waits for the result of a read. A read has no deadline once the leader has confirmed its
+    /// index, so it would wait forever on a node that cannot store entries.
+    fn receive_while_applying(
+        &self,
+        group: &str,
+        read: &mpsc::Receiver<Result<(), CopyError>>,
+        timeout: Duration,
+    ) -> Result<(), CopyError> {
+        let mut applied = self.applied_index(group, timeout);
+        loop {
+            match read.recv_timeout(timeout) {
+                Ok(result) => return result,
+                Err(RecvTimeoutError::Disconnected) => return Err(CopyError::Stopped),
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+
+            let previous = std::mem::replace(&mut applied, self.applied_index(group, timeout));
+            if applied <= previous {
+                return Err(CopyError::Lagging(group.to_owned()));
+            }
+        }
+    }
+
+    /// Returns `None` if the group's thread does not respond within `timeout`.
+    fn applied_index(&self, group: &str, timeout: Duration) -> Option<u64> {
+        let (sender, receiver) = mpsc::channel();
+        let name = group.to_owned();
+        self.run(move |node| {
+            let _ = sender.send(node.status(&name).map(|status| status.applied));
+        });
+        receiver.recv_timeout(timeout).ok()?
     }
 
     /// Like [`copy_log`](Self::copy_log), but needs no leader. The copy has every entry on this

@@ -2,8 +2,11 @@
 //! machine receives the missed events afterwards.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+use std::time::Duration;
+
 use diwan_storage_log::Event;
 use diwan_storage_raft::PeerId;
+use diwan_storage_runtime::CopyError;
 use diwan_testkit::eventually_async;
 
 use crate::support::*;
@@ -83,6 +86,18 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
     // A snapshot request during the load is harmless, and nothing has been applied yet.
     late_node.handle.run(|node| node.snapshot("slow"));
     assert_eq!(late_node.metrics().await.groups[1].status.applied, 0);
+
+    // A backup fails instead of waiting for a node that applies nothing.
+    eventually_async("a failed copy", async || {
+        let node = late_node.handle.clone();
+        let copy = move || node.copy_log("slow", Duration::from_millis(300)).map(drop);
+        match tokio::task::spawn_blocking(copy).await.unwrap() {
+            Err(CopyError::Lagging(_)) => Ok(()),
+            Err(error) => Err(error),
+            Ok(()) => panic!("the copy lacks acknowledged writes"),
+        }
+    })
+    .await;
 
     // After the load, the group continues at the eleventh command.
     finish_load.send(()).unwrap();
