@@ -47,8 +47,9 @@ async fn start_host(url: &str, node: &str) -> (Host, mpsc::Receiver<Event>, mpsc
     (host.unwrap(), events, finish_load)
 }
 
-/// Retries a proposal until it is applied, and returns the response.
-async fn commit_with_retries(host: &Host, name: &str) -> Bytes {
+/// Retries a proposal until it is applied, and returns the number of commands in the log. An
+/// attempt with an unknown outcome may be one of them.
+async fn commit_with_retries(host: &Host, name: &str) -> u64 {
     let log = log_by_name(host, name);
     eventually_async(&format!("a commit in {name}"), async || {
         let (sender, receiver) = oneshot::channel();
@@ -56,7 +57,7 @@ async fn commit_with_retries(host: &Host, name: &str) -> Bytes {
         log.propose(Kind::Command, Bytes::new(), done);
 
         match receiver.await.unwrap() {
-            Ok(committed) => Ok(committed.answer),
+            Ok(committed) => Ok(str::from_utf8(&committed.answer).unwrap().parse().unwrap()),
             Err(error) => Err((error, host.status())),
         }
     })
@@ -87,8 +88,9 @@ fn wait_for_logs(
 async fn check_node_serves_during_snapshot_load(url: String) {
     // The first node leaves a snapshot of the log `slow`.
     let (first, ..) = start_host(&url, "first").await;
-    for _ in 0..10 {
-        commit_with_retries(&first, "slow").await;
+    let mut count = 0;
+    while count < 10 {
+        count = commit_with_retries(&first, "slow").await;
     }
 
     first.snapshot("slow");
@@ -115,9 +117,9 @@ async fn check_node_serves_during_snapshot_load(url: String) {
         (1, 0)
     );
 
-    // It leads `slow` only after the restore, and continues at the eleventh command.
+    // It leads `slow` only after the restore, and continues after the snapshot's commands.
     finish_load.send(()).unwrap();
-    assert_eq!(commit_with_retries(&second, "slow").await, "11");
+    assert!(commit_with_retries(&second, "slow").await > count);
 
     let events: Vec<Event> = event_receiver.try_iter().collect();
     let position_of = |is_match: fn(&Event) -> bool| events.iter().position(is_match);
