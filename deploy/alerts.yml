@@ -1,5 +1,5 @@
 # The built-in alerts of a node. A separate Prometheus can load this file too.
-# docs/troubleshooting.md explains how to respond to each alert.
+# docs/operations/troubleshooting.md explains how to respond to each alert.
 groups:
   - name: diwan
     rules:

@@ -1,4 +1,4 @@
-# One node with all roles, logins, the console and daily backups. See docs/containers.md.
+# One node with all roles, logins, the console and daily backups. See docs/operations/containers.md.
 # No image is published yet: load the archive that deploy/release writes.
 #   (umask 077; echo "DIWAN_JOB_TOKEN=$(openssl rand -hex 32)" > .env)
 #   docker compose up --detach --wait diwan

@@ -1,4 +1,4 @@
-# docs/containers.md describes the installation. NAME is the name of the release, followed by
+# docs/operations/containers.md describes the installation. NAME is the name of the release, followed by
 # "-diwan" unless it contains "diwan".
 
 image:

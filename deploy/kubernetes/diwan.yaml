@@ -1,5 +1,5 @@
 # A cluster of three nodes, each with its own volume. deploy/render-manifest generates this file
-# from the chart in deploy/helm. docs/containers.md shows how to set the image. Create a token:
+# from the chart in deploy/helm. docs/operations/containers.md shows how to set the image. Create a token:
 #   kubectl create secret generic diwan-token --from-literal=token=$(openssl rand -hex 32)
 ---
 apiVersion: policy/v1

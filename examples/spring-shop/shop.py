@@ -57,7 +57,7 @@ def is_listening(port: int, ip: str = "127.0.0.1") -> bool:
 def program(name: str) -> str:
     path = shutil.which(name) or shutil.which(name, path="/usr/sbin")
     if not path:
-        raise ShopError(f"{name} is not installed; docs/spring.md lists the packages")
+        raise ShopError(f"{name} is not installed; docs/getting-started/spring.md lists the packages")
     return path
 
 

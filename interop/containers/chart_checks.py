@@ -168,7 +168,7 @@ def check_minority(release: Release) -> None:
 
 
 def check_restore(release: Release, objects: Mapping[str, bytes], query: str) -> None:
-    """Follows the steps in docs/containers.md."""
+    """Follows the steps in docs/operations/containers.md."""
     namespace = release.namespace
     backups = eventually("two backups exist", lambda: sorted(key for key in objects if key.endswith(".diwan"))[1:], timeout_s=3 * TIMEOUT_S)
     passed("the cluster makes backups in S3")

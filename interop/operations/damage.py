@@ -15,7 +15,7 @@ from .invariants import Invariant, expect
 from .node import Node
 from .scenario import Scenario
 
-# The exit codes of docs/server.md with which a node rejects its data directory.
+# The exit codes of docs/operations/server.md with which a node rejects its data directory.
 REJECTED_DIRECTORY_CODES = {4, 5, 6, 7}
 TELEMETRY_DIRECTORIES = ("metrics", "observe")
 ZIPKIN_PORT = 9411

@@ -1,4 +1,4 @@
-"""The procedures of docs/operations.md that change the members of a cluster."""
+"""The procedures of docs/operations/operations.md that change the members of a cluster."""
 
 from .cluster import MEMBERS_MIN
 from .invariants import Invariant, expect_success

@@ -1,4 +1,4 @@
-"""The action that follows the procedures of docs/rotation.md."""
+"""The action that follows the procedures of docs/operations/rotation.md."""
 
 import functools
 import secrets

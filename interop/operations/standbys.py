@@ -1,4 +1,4 @@
-"""Adds, checks and removes the standbys of docs/standby.md."""
+"""Adds, checks and removes the standbys of docs/operations/standby.md."""
 
 from collections.abc import Sequence
 from typing import Any

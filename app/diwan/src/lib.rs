@@ -32,11 +32,11 @@
 
 /// Compiles the examples in the documentation as doc tests.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/tx.md")]
+#[doc = include_str!("../../../docs/guides/tx.md")]
 struct Transactions;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/job-handlers.md")]
+#[doc = include_str!("../../../docs/guides/job-handlers.md")]
 struct Jobs;
 
 /// Rate limiting and circuit breaking with Sentinel rules.

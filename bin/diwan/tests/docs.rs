@@ -95,7 +95,8 @@ fn prose_lines_have_at_most_120_columns() {
 fn all_guides_have_the_same_sections() {
     let guides = "config registry mq job tx saga guard trace mesh db sharding rpc boot raft";
     for guide in guides.split(' ') {
-        let text = read_prose_or_code(&repository_root().join(format!("docs/{guide}.md")), false);
+        let page = repository_root().join(format!("docs/guides/{guide}.md"));
+        let text = read_prose_or_code(&page, false);
         let sections = text.lines().filter_map(|line| line.strip_prefix("## "));
         let sections =
             Vec::from_iter(sections.map(|heading| heading.split(" from ").next().unwrap()));
@@ -107,9 +108,28 @@ fn all_guides_have_the_same_sections() {
     }
 }
 
-/// `interop/check-tutorial` runs the commands of the English page.
+/// Other tests run the commands of the English pages.
 #[test]
-fn the_chinese_tutorial_has_the_same_commands() {
-    let blocks = |name| read_prose_or_code(&repository_root().join("docs").join(name), true);
-    assert_eq!(blocks("tutorial.zh-CN.md"), blocks("tutorial.md"));
+fn chinese_pages_have_the_same_code_and_outline() {
+    let outline = |page: &Path| {
+        let text = read_prose_or_code(page, false);
+        let headings = text.lines().filter(|line| line.starts_with('#'));
+        let levels = Vec::from_iter(headings.map(|heading| heading.find(' ')));
+        let table_rows = text.lines().filter(|line| line.starts_with('|')).count();
+        (levels, table_rows)
+    };
+
+    let mut count = 0;
+    for chinese in files_with_extension(&repository_root().join("docs"), "md") {
+        let Some(stem) = chinese.to_str().unwrap().strip_suffix(".zh-CN.md") else {
+            continue;
+        };
+        let english = PathBuf::from(format!("{stem}.md"));
+
+        let code = |page| read_prose_or_code(page, true);
+        assert_eq!(code(&chinese), code(&english), "{stem}");
+        assert_eq!(outline(&chinese), outline(&english), "{stem}");
+        count += 1;
+    }
+    assert!(count > 0);
 }

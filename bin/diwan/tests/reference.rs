@@ -162,7 +162,7 @@ fn the_settings_reference_is_current() {
 
     let introduction = "These are the keys of `diwan server --config FILE`. The variable \
                         `DIWAN__TX__LISTEN` sets the key `tx.listen`.\n\
-                        [The node](../server.md#settings) explains the order of precedence.";
+                        [The node](../operations/server.md#settings) explains the order of precedence.";
     assert_page_is_current("settings.md", "Settings", introduction, &page);
 }
 
@@ -201,10 +201,10 @@ fn the_route_reference_is_current() {
     let sections = areas.iter().map(|((_, area), rows)| {
         format!("\n## {area}\n\n| Route | Purpose | Parameters |\n|---|---|---|\n{rows}")
     });
-    let introduction = "[The admin API](../admin-api.md) explains errors and paging.\n\
+    let introduction = "[The admin API](admin-api.md) explains errors and paging.\n\
                         [openapi.json](../openapi.json) has the schemas of all requests and responses.";
     assert_page_is_current(
-        "admin-api.md",
+        "routes.md",
         "Routes of the admin API",
         introduction,
         &String::from_iter(sections),
@@ -260,8 +260,8 @@ fn the_metrics_reference_is_current() {
 
     let introduction = "A node serves these metrics at `/metrics`, on its admin port and on \
                         `probe.listen`. Some appear only\nwhen their feature is in use. The guides \
-                        list the metrics of the [network proxy](../mesh.md#monitor-the-proxy),\nthe \
-                        [database proxy](../db.md#monitor-the-proxy) and \
-                        [Rust applications](../trace.md#record-metrics).";
+                        list the metrics of the [network proxy](../guides/mesh.md#monitor-the-proxy),\nthe \
+                        [database proxy](../guides/db.md#monitor-the-proxy) and \
+                        [Rust applications](../guides/trace.md#record-metrics).";
     assert_page_is_current("metrics.md", "Metrics", introduction, &body);
 }

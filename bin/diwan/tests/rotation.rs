@@ -1,4 +1,4 @@
-//! The procedures of docs/rotation.md.
+//! The procedures of docs/operations/rotation.md.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-// Generated from wire/admin as described in docs/admin-api.md. Do not edit.
+// Generated from wire/admin as described in docs/reference/admin-api.md. Do not edit.
 
 export interface AccessKey {
   kind: AccessKeyKind;

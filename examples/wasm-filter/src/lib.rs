@@ -1,5 +1,5 @@
 //! Admits requests whose `x-api-key` an authentication service accepts, and passes the name of the
-//! user on in `x-user`. docs/mesh-wasm.md shows how to build and configure it.
+//! user on in `x-user`. docs/guides/mesh-wasm.md shows how to build and configure it.
 
 use std::time::Duration;
 

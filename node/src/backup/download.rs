@@ -31,7 +31,7 @@ impl BackupSources {
         if let Some(engine) = &self.engine {
             let reason = format!(
                 "the logs are in {engine}; take a point-in-time backup of that store instead \
-                 (see docs/log.md)"
+                 (see docs/operations/log.md)"
             );
             return ApiError::with_status(StatusCode::CONFLICT, reason).into_response();
         }

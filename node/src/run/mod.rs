@@ -146,7 +146,7 @@ fn log_restricted_roles(settings: &Settings) {
     for role in &settings.disabled_by_external_store {
         tracing::warn!(
             role,
-            "role disabled: it needs its log on local disk, but the logs are in an external store. Run it in a separate cluster (see docs/mq-storage.md), or disable it explicitly to silence this warning"
+            "role disabled: it needs its log on local disk, but the logs are in an external store. Run it in a separate cluster (see docs/guides/mq-storage.md), or disable it explicitly to silence this warning"
         );
     }
     for (key, needs) in &settings.kept_local {

@@ -2,7 +2,7 @@
 //! must pass without the bug.
 //!
 //! Run with `cargo test -p diwan-sim-cluster --features seeded-bugs --test
-//! seeded_bugs`. `docs/seeded-bugs.md` describes the bugs.
+//! seeded_bugs`. `docs/reference/seeded-bugs.md` describes the bugs.
 
 use diwan_sim_cluster::{Options, run_simulation};
 use diwan_storage_raft::seeded_bugs::{Bug, Bugs};

@@ -2,7 +2,7 @@
 //! checks must fail with the bug and pass without it.
 //!
 //! Run with `cargo test -p diwan-storage-raft --features seeded-bugs --test
-//! seeded_bugs`. `docs/seeded-bugs.md` describes the bugs.
+//! seeded_bugs`. `docs/reference/seeded-bugs.md` describes the bugs.
 
 mod world;
 

@@ -5,7 +5,7 @@
 //! [`ListQuery`] filters and pages every list. [`routes`] declares every route with its permission.
 //!
 //! The tests in `openapi` generate `docs/openapi.json`, `console/src/lib/api.ts` and the admin
-//! API's rows in `docs/permissions.md`. After a change, run
+//! API's rows in `docs/reference/permissions.md`. After a change, run
 //! `UPDATE=1 cargo test -p diwan-wire-admin`.
 
 pub mod alerts;

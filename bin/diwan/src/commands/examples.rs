@@ -71,11 +71,9 @@ fn every_command_and_argument_is_described_and_the_examples_parse() {
 #[test]
 fn the_commands_in_the_docs_parse() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let files = [root.join("docs"), root].map(|it| it.read_dir().unwrap());
-    let files = files
-        .into_iter()
-        .flatten()
-        .map(|entry| entry.unwrap().path());
+    let list = |directory: &Path| directory.read_dir().unwrap().map(|it| it.unwrap().path());
+    let sections = list(&root.join("docs")).filter(|path| path.is_dir());
+    let files = sections.flat_map(|path| list(&path)).chain(list(&root));
 
     let mut count = 0;
     for file in files.filter(|file| file.extension().is_some_and(|it| it == "md")) {

@@ -32,7 +32,7 @@ pub(super) struct Server {
     #[arg(long, conflicts_with = "peers")]
     join: bool,
     /// Store the replicated logs in etcd://HOST:PORT,HOST:PORT/PREFIX or
-    /// postgres://USER@HOST/DATABASE instead of on disk (docs/log.md)
+    /// postgres://USER@HOST/DATABASE instead of on disk (docs/operations/log.md)
     #[arg(long, value_name = "URL", conflicts_with = "join", value_parser = parse_log_store)]
     log: Option<String>,
     #[command(flatten)]

@@ -33,7 +33,7 @@ pub const ALL_LOGINS: &str = "
     console = { listen = 'HOST:8443', certificate = 'CERTIFICATE.pem', key = 'CERTIFICATE.key' }
 ";
 
-/// The port of each setting, with the names that docs/permissions.md uses.
+/// The port of each setting, with the names that docs/reference/permissions.md uses.
 const PORTS: [(&str, u16); 21] = [
     ("config.apollo", 8080),
     ("config.nacos", 8848),

@@ -1,4 +1,5 @@
-//! Sends every HTTP and Nacos request listed in docs/permissions.md as every kind of caller.
+//! Sends every HTTP and Nacos request listed in docs/reference/permissions.md as every kind of
+//! caller.
 //!
 //! The requests use the namespace `prod`, the application `prod`, the topic `orders` and the
 //! consumer group `billing`.

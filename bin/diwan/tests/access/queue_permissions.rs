@@ -1,4 +1,5 @@
-//! Sends every RocketMQ request listed in docs/permissions.md with every kind of access key.
+//! Sends every RocketMQ request listed in docs/reference/permissions.md with every kind of access
+//! key.
 
 use std::collections::BTreeSet;
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! Reads the tables of docs/permissions.md, and checks them against the source and the port table.
+//! Reads the tables of docs/reference/permissions.md, and checks them against the source and the
+//! port table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -40,7 +41,7 @@ fn backticked_strings(text: &str) -> Vec<String> {
 pub fn permission_rows() -> Vec<Row> {
     let mut rows = Vec::new();
     let mut ports = Vec::new();
-    for line in read_repository_file("docs/permissions.md").lines() {
+    for line in read_repository_file("docs/reference/permissions.md").lines() {
         if line.starts_with("## ") {
             ports = backticked_strings(line);
         } else if line.starts_with("| `") {
@@ -137,7 +138,7 @@ fn every_http_route_in_the_source_is_in_the_table() {
             let path = path.unwrap_or_else(|| panic!("{file:?}: write out the path of {rest:.60}"));
             assert!(
                 listed.contains(path),
-                "{file:?}: add {path} to docs/permissions.md"
+                "{file:?}: add {path} to docs/reference/permissions.md"
             );
             count += 1;
         }
@@ -168,9 +169,10 @@ fn every_dispatched_request_in_the_source_is_in_the_table() {
     );
 }
 
-/// Returns the permissions that the port table of docs/security.md lists for each setting.
+/// Returns the permissions that the port table of docs/operations/security.md lists for each
+/// setting.
 pub fn documented_ports() -> BTreeMap<String, BTreeSet<String>> {
-    let text = read_repository_file("docs/security.md");
+    let text = read_repository_file("docs/operations/security.md");
     let table = text
         .lines()
         .skip_while(|line| !line.starts_with("| port |"))

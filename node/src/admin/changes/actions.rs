@@ -234,7 +234,7 @@ mod tests {
             }
         }
 
-        let rows = include_str!("../../../../docs/permissions.md").lines();
+        let rows = include_str!("../../../../docs/reference/permissions.md").lines();
         for row in rows.filter_map(|row| row.strip_prefix("| `")?.split_once('`')) {
             let Some((methods, path)) = row.0.split_once(" /") else {
                 continue;

@@ -88,7 +88,8 @@ impl BackupSettings {
         }
         if has_external_store {
             return Err(destination_error(
-                "the logs are in an external store; back up that store instead (see docs/log.md)",
+                "the logs are in an external store; back up that store instead \
+                 (see docs/operations/log.md)",
             ));
         }
 

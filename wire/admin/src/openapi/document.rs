@@ -74,8 +74,8 @@ impl Api {
             "info": {
                 "title": "Diwan admin API",
                 "version": "1",
-                "description": "docs/admin-api.md explains errors and paging. \
-                                docs/permissions.md lists the permission of each route.",
+                "description": "docs/reference/admin-api.md explains errors and paging. \
+                                docs/reference/permissions.md lists the permission of each route.",
             },
             "paths": self.paths,
             "components": {

@@ -62,6 +62,9 @@ fn type_names_are_unique() {
 
 #[test]
 fn the_committed_permissions_are_current() {
-    let page = fs::read_to_string(format!("{ROOT}/docs/permissions.md")).unwrap();
-    check("docs/permissions.md", &permissions::replace_tables(&page));
+    let page = fs::read_to_string(format!("{ROOT}/docs/reference/permissions.md")).unwrap();
+    check(
+        "docs/reference/permissions.md",
+        &permissions::replace_tables(&page),
+    );
 }

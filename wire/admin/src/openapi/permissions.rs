@@ -1,4 +1,4 @@
-//! Generates the admin API's tables in `docs/permissions.md`.
+//! Generates the admin API's tables in `docs/reference/permissions.md`.
 
 use crate::routes::{Access, GrantKind, Route, all_routes};
 

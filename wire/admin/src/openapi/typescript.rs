@@ -4,7 +4,8 @@ use serde_json::Value;
 
 pub(super) fn module(document: &Value) -> String {
     let mut text =
-        "// Generated from wire/admin as described in docs/admin-api.md. Do not edit.\n".to_owned();
+        "// Generated from wire/admin as described in docs/reference/admin-api.md. Do not edit.\n"
+            .to_owned();
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
         text += &format!("\n{}", comment(schema, ""));
         if schema["properties"].is_object() {

@@ -2,7 +2,7 @@
 //!
 //! A route is declared only here. The routers bind their handlers to these constants. A node's
 //! authorisation, the text at `GET /`, `docs/openapi.json` and the admin API's rows in
-//! `docs/permissions.md` are derived from them.
+//! `docs/reference/permissions.md` are derived from them.
 
 /// Declares the routes of an area. Each entry has the name of its constant, the [`Method`], the
 /// path, the [`Access`], a summary, and the calls that describe its types in the OpenAPI document.

@@ -204,7 +204,7 @@ fn a_rule_keeps_its_alerts_unless_its_name_or_labels_change() {
 
 #[test]
 fn builtin_alerts_are_documented() {
-    let manual = include_str!("../../../../../docs/troubleshooting.md");
+    let manual = include_str!("../../../../../docs/operations/troubleshooting.md");
     for rule in parse_rule_file(BUILTIN_TEXT)
         .unwrap()
         .iter()
