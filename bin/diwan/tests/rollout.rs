@@ -224,7 +224,21 @@ fn a_lane_takes_the_last_instance_of_the_base_only_when_forced() {
     let nodes = start_cluster(root.path(), 1, &["config", "registry"]);
     let node = &nodes[0];
     let _instance = register_instance(&nodes, 1, 81, &[("v", "1")]);
-    wait_for_ports(&connect_client(&nodes, &[]), &[81]);
+    let without_weight = Instance {
+        ip: "127.0.9.2".to_owned(),
+        port: 82,
+        weight: 0.0,
+        ..Instance::default()
+    };
+    let client = connect_client(&nodes, &[]);
+    let _without_weight = client.register("orders", without_weight);
+    let count_instances = || {
+        node.get("/instances")
+            .to_string()
+            .matches("\"registration\"")
+            .count()
+    };
+    eventually_value(count_instances, |count| *count == 2);
 
     let problem = "no instance of orders";
     assert_rejected(node, "lane create gray --member v=1", problem);

@@ -852,6 +852,8 @@ export interface InstanceConnection {
   process_hint: ProcessHint | null;
   /** Whether the client is healthy and enabled, regardless of drains and lanes. */
   is_available: boolean;
+  /** Whether the registration has the weight 0, so that callers do not choose it. */
+  has_zero_weight: boolean;
   /** Whether the registration has missed its heartbeats or failed its health check. */
   is_unhealthy: boolean;
   /** Whether the client receives work, and no other client could take that work over. */

@@ -275,6 +275,7 @@ impl Routing {
         let connections = instances.iter().flat_map(|it| &it.connections);
         let providers = connections.filter(|it| {
             it.is_available
+                && !it.has_zero_weight
                 && matches!(
                     it.kind,
                     ConnectionKind::Registration | ConnectionKind::Executor

@@ -47,6 +47,8 @@ pub struct InstanceConnection {
     pub process_hint: Option<ProcessHint>,
     /// Whether the client is healthy and enabled, regardless of drains and lanes.
     pub is_available: bool,
+    /// Whether the registration has the weight 0, so that callers do not choose it.
+    pub has_zero_weight: bool,
     /// Whether the registration has missed its heartbeats or failed its health check.
     pub is_unhealthy: bool,
     /// Whether the client receives work, and no other client could take that work over.

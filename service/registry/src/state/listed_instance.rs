@@ -157,6 +157,7 @@ impl<'a> ListedInstance<'a> {
             labels,
             process_hint: Some(self.process_hint()),
             is_available: self.is_available(),
+            has_zero_weight: !self.has_weight(),
             is_unhealthy: edit::split_instance_data(self.data)
                 .1
                 .any(|parameter| parameter == (edit::UNHEALTHY, None)),
