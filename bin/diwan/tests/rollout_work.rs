@@ -277,6 +277,8 @@ fn only_a_lanes_jobs_run_on_its_member() {
     let (_root, node) = start_node("job");
     let lane = json!({"name": "v2", "members": ["127.9.0.1"], "jobs": ["trial"]});
     request_json(&node, "POST /lanes", &lane);
+    let warnings = || node.get("/lanes/v2")["warnings"].clone();
+    assert_eq!(warnings(), json!(["the job trial does not exist"]));
     let member = start_executor(&runtime, &node, "127.9.0.1");
     let base = start_executor(&runtime, &node, "127.9.0.2");
 
@@ -297,6 +299,8 @@ fn only_a_lanes_jobs_run_on_its_member() {
         };
         eventually_value(run_once, |shards| *shards == 1);
     }
+
+    assert_eq!(warnings(), json!([]));
 
     // The member cannot take over the base's jobs, but its own fall back to the base.
     assert_eq!(node.http("POST /instances/127.9.0.2/drain", "").0, 409);

@@ -13,6 +13,7 @@ use diwan_wire_admin::metrics::QueryResult;
 use diwan_wire_admin::proxies::ProxyStatusList;
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason, VersionQuery};
+use serde::de::IgnoredAny;
 
 use super::observation::observe_cluster;
 use super::{change_rules, committed_routing, rule_error};
@@ -217,6 +218,8 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
             .filter_map(|it| describe_member_problem(&routing, it)),
     );
 
+    warnings.extend(describe_missing_jobs(&admin, &record.lane).await);
+
     let path = "/registry/v1/proxies?limit=100000";
     let ProxyStatusList { proxies, .. } = read_role_route(&admin, "registry", path).await?;
     if record.state == LaneState::Active {
@@ -239,6 +242,23 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
         base_traffic: summarize_traffic(&traffic, BASE_LANE),
         warnings,
     }))
+}
+
+/// A lane may precede its jobs, so a misspelt name is not rejected.
+async fn describe_missing_jobs(admin: &Admin, lane: &Lane) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for job in &lane.jobs {
+        let path = format!("/job/v1/jobs/{}", percent_encode(job));
+        match read_role_route::<IgnoredAny>(admin, "job", &path).await {
+            Ok(_) => {}
+            Err(error) if error.status == 404 => {
+                warnings.push(format!("the job {job} does not exist"));
+            }
+            // The other requests would fail in the same way.
+            Err(_) => break,
+        }
+    }
+    warnings
 }
 
 fn describe_member_problem(routing: &Routing, member: &AppInstance) -> Option<String> {
