@@ -1,17 +1,14 @@
 // Measures the console with many objects: the time until a page is drawn, the node's CPU usage for an open overview, and
 // the frame times while a large trace is scrolled.
 //
-// Usage: DIWAN=target/dist/diwan node bench/console.mjs [OBJECTS]
-// Needs `interop/setup console chromium`.
+// `bench/run console` runs it as `DIWAN=BINARY node bench/console.mjs OBJECTS VISITS CPU_SECONDS`.
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { launch, newPage, settled } from "../console/test/support/browser.mjs";
 import { startNode, until } from "../console/test/support/node.mjs";
 
-const OBJECTS = Number(process.argv[2] ?? 20_000);
+const [OBJECTS, ROUNDS, CPU_SECONDS] = process.argv.slice(2).map(Number);
 const SPANS = 10_000;
-const ROUNDS = 5;
-const CPU_SECONDS = 30;
 const CLOCK_TICKS_PER_SECOND = 100;
 
 const quantile = (values, rank) => values.toSorted((a, b) => a - b)[Math.floor(rank * (values.length - 1))];

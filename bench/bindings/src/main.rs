@@ -1,4 +1,4 @@
-//! `bindings-echo diwan|tonic ADDRESS` serves `com.diwan.bench.Echo:1.0` for `bench/bindings.py`.
+//! `bindings-echo diwan|tonic ADDRESS` serves `com.diwan.bench.Echo:1.0` for `bench/run bindings`.
 
 mod baseline;
 

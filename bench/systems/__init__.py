@@ -1,0 +1,9 @@
+"""One benchmark for each system. Each name is also that of a block in docs/reference/benchmarks.md."""
+
+from importlib import import_module
+
+from runner.benchmark import Benchmark
+
+NAMES = "rpc bindings raft log config registry mq mq-tier isolation job tx saga guard trace metrics mesh db logins console node standby"
+
+BENCHMARKS: dict[str, Benchmark] = {name: import_module(f"systems.{name.replace('-', '_')}").BENCHMARK for name in NAMES.split()}

@@ -1,0 +1,48 @@
+"""The trace store."""
+
+from functools import partial
+
+from runner.benchmark import CPU, MEMORY, P50_MS, P99_MS, RATE, Benchmark, Headline, Run
+from runner.peers import find_program, install_wheel
+from runner.processes import options, output_of, parse_text
+from runner.results import DIWAN, Figure, Figures
+from testkit import free_ports
+
+METHOD = """Each round sends 10 million spans to a new server, with 8 attributes per span and 5 spans per trace. Diwan parses, stores
+and syncs them. Rotel is a collector that only parses and discards them here."""
+
+INGESTION = {"# us of node CPU": CPU, "# spans/s stored": RATE, "# MiB": MEMORY}
+
+
+def send_spans(run: Run, port: int, pid: int, **more: object) -> str:
+    return output_of(run.program("traceload"), *options(otlp=f"127.0.0.1:{port}", pid=pid, spans=run.size(10_000_000, quick=50_000), **more))
+
+
+def measure_diwan(run: Run) -> Figures:
+    with run.scope():
+        node = run.start_node(["observe"])
+        report = send_spans(run, 4318, node.pid, data=node.data / "observe", questions=run.size(1_000, quick=5))
+
+    return (
+        parse_text(report, "Spans", INGESTION | {"# bytes per span": Figure("disk space each", "B")})
+        | parse_text(report, "Lookup by ID", {"by ID: p50 #": P50_MS, "by ID: .* p99 #": P99_MS})
+        | parse_text(report, "Search by service and attribute", {"attribute: p50 #": P50_MS, "attribute: .* p99 #": P99_MS})
+    )
+
+
+def measure_rotel(run: Run) -> Figures:
+    grpc_port, http_port = free_ports(2)
+    arguments = options(exporter="blackhole", otlp_grpc_endpoint=f"127.0.0.1:{grpc_port}", otlp_http_endpoint=f"127.0.0.1:{http_port}")
+    with run.scope():
+        rotel = run.start("Rotel", [find_program("rotel", "rotel-agent"), "start", *arguments], [http_port])
+        return parse_text(send_spans(run, http_port, rotel.pid, questions=0), "Spans", INGESTION)
+
+
+def measure(run: Run) -> None:
+    run.compare("Store", {DIWAN: partial(measure_diwan, run), "Rotel": partial(measure_rotel, run)})
+
+
+BENCHMARK = Benchmark(
+    METHOD, measure, ["diwan", "traceload"], install=partial(install_wheel, "rotel", "0.0.1a15"),
+    headline=Headline("Span: Rotel", f"Spans: {CPU.name}", "Rotel"),
+)
