@@ -11,7 +11,7 @@ use crate::support::*;
 
 const HELLO: &str = "com.x.Hello:1.0";
 
-fn request_head<'a>(service: &'a str, method: &'a str) -> RequestHead<'a> {
+pub(crate) fn request_head<'a>(service: &'a str, method: &'a str) -> RequestHead<'a> {
     RequestHead {
         service,
         method,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use diwan::rpc::client::{
@@ -12,8 +12,9 @@ use diwan::rpc::client::{
     StaticDiscovery, ToleranceRule,
 };
 use diwan::rpc::{ConsumerOptions, ErrorKind, Server, ServiceClient};
-use diwan_testkit::free_port;
+use diwan_testkit::{free_port, wait_timeout};
 use parking_lot::Mutex;
+use tokio::io::AsyncReadExt as _;
 
 use crate::support::*;
 
@@ -277,6 +278,51 @@ async fn timeouts_are_retried_only_as_configured() {
         );
         assert_eq!(*count.outcomes.lock(), [Some(ErrorKind::Timeout)]);
     }
+}
+
+/// Starts a provider that closes a connection as soon as it has received `argument` on it, and
+/// counts that in `deliveries`.
+async fn start_closing_provider(argument: &'static str, deliveries: Arc<AtomicUsize>) -> Provider {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let provider = Provider::new(listener.local_addr().unwrap());
+
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let deliveries = deliveries.clone();
+            tokio::spawn(async move {
+                let mut received = Vec::<u8>::new();
+                while let Ok(1..) = stream.read_buf(&mut received).await {
+                    if String::from_utf8_lossy(&received).contains(argument) {
+                        deliveries.fetch_add(1, Relaxed);
+                        return;
+                    }
+                }
+            });
+        }
+    });
+    provider
+}
+
+#[tokio::test]
+async fn a_call_is_not_retried_after_its_connection_closed() {
+    let argument = "transfer-1";
+    let deliveries = Arc::new(AtomicUsize::new(0));
+    let first_provider = start_closing_provider(argument, deliveries.clone()).await;
+    let second_provider = start_closing_provider(argument, deliveries.clone()).await;
+    let discovery = StaticDiscovery::new();
+    discovery.set(NAME, [first_provider, second_provider]);
+
+    let options = ConsumerOptions {
+        timeout: wait_timeout(),
+        retries: 2,
+        cluster: Cluster::Failover,
+        ..ConsumerOptions::default()
+    };
+    let hello = HelloClient::discovered(&discovery, options).unwrap();
+    let error = hello.say(argument.into()).await.unwrap_err();
+
+    assert_eq!(error.kind(), Some(ErrorKind::ConnectionClosed), "{error}");
+    assert_eq!(deliveries.load(Relaxed), 1);
 }
 
 #[derive(Default)]

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::future::Future;
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -11,9 +13,14 @@ use diwan::hessian::Value;
 use diwan::rpc::client::{CallInfo, CallOptions, ClientFilter, block_on, callback};
 use diwan::rpc::server::{HealthCheck, Outcome, Published, RequestInfo, ServerFilter};
 use diwan::rpc::{Consumer, ConsumerOptions, ErrorKind, RpcError, ServiceClient};
+use diwan_testkit::{eventually, wait_timeout};
+use diwan_wire_bolt::Head;
+use diwan_wire_sofarpc::write_request;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
+use crate::bad_requests::request_head;
 use crate::support::*;
 
 #[tokio::test]
@@ -558,4 +565,72 @@ fn client_futures_are_send() {
     is_send(&hello.say("x".into()));
     is_send(&hello.fail(1));
     is_send(&hello.greet(Person::default(), 1));
+}
+
+/// A service whose method finishes only when the test allows it.
+#[diwan::service(interface = "com.x.Payment", version = "1.0")]
+pub trait Payment {
+    async fn pay(&self);
+}
+
+#[derive(Default)]
+struct PaymentProgress {
+    has_started: AtomicBool,
+    may_finish: Notify,
+    has_finished: AtomicBool,
+}
+
+struct PaymentService(Arc<PaymentProgress>);
+
+impl Payment for PaymentService {
+    async fn pay(&self) {
+        self.0.has_started.store(true, Relaxed);
+        self.0.may_finish.notified().await;
+        self.0.has_finished.store(true, Relaxed);
+    }
+}
+
+/// Sends a Hessian request for a method without arguments, and without a timeout.
+fn send_request(stream: &mut TcpStream, id: u32, service: &str, method: &str) {
+    let mut frame = Vec::new();
+    write_request(
+        &mut frame,
+        Head::request(id, 1, 0),
+        &request_head(service, method),
+        std::iter::empty(),
+        |_| {},
+        None,
+    )
+    .unwrap();
+    stream.write_all(&frame).unwrap();
+}
+
+#[test]
+fn a_handler_finishes_after_its_caller_has_disconnected() {
+    let progress = Arc::new(PaymentProgress::default());
+    let server = server_builder()
+        .publish(hello_service(""))
+        .publish(PaymentServer::new(PaymentService(progress.clone())))
+        .start()
+        .unwrap();
+
+    // An unread response makes the caller reset the connection when it closes it. After an orderly
+    // close, the server would keep its side open until the handler has finished.
+    let mut caller = TcpStream::connect(server.local_addr()).unwrap();
+    caller.set_read_timeout(Some(wait_timeout())).unwrap();
+    send_request(&mut caller, 1, "com.x.Hello:1.0", "nothing");
+    assert_eq!(caller.peek(&mut [0]).unwrap(), 1);
+
+    send_request(&mut caller, 2, "com.x.Payment:1.0", "pay");
+    eventually("the handler to start", || {
+        progress.has_started.load(Relaxed)
+    });
+
+    drop(caller);
+    eventually("the connection to close", || server.connections() == 0);
+
+    progress.may_finish.notify_one();
+    eventually("the handler to finish", || {
+        progress.has_finished.load(Relaxed)
+    });
 }
