@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use diwan::boot::{App, CheckOptions, Result, check};
@@ -97,6 +97,10 @@ async fn build_application(app: App<Settings>) -> Result<App> {
             eprintln!("flushed");
             Ok(())
         })
+        .on_stop("drain", async move || {
+            eprintln!("drained the outbox");
+            Ok(())
+        })
         .on_stop("panics", async || panic!("a callback that panics"));
     Ok(app.serve(hello_service("booted")))
 }
@@ -107,7 +111,10 @@ async fn build_application(app: App<Settings>) -> Result<App> {
 #[ignore = "child process of another test"]
 fn the_application() {
     let code = diwan::boot::run("shop", "1.2.3", build_application);
-    assert_eq!(code, std::process::ExitCode::SUCCESS);
+
+    // The test harness would replace the application's exit code with its own.
+    let number = (0..=u8::MAX).find(|number| ExitCode::from(*number) == code);
+    std::process::exit(i32::from(number.unwrap()));
 }
 
 struct Shop {
@@ -138,6 +145,7 @@ impl Shop {
                 mode.starts_with("blocks")
                     .then_some(("SHOP__SERVER__STOP_MS", "1000")),
             )
+            .envs((mode == "invalid settings").then_some(("SHOP__SERVER__STOP_MS", "soon")))
             .env("SHOP__SERVER__LISTEN", &listen)
             .env("SHOP__ADMIN__LISTEN", &admin)
             .stdout(Stdio::null());
@@ -361,6 +369,32 @@ fn failed_startup_logs_its_error_and_waiting_startup_can_be_stopped() {
     waits.wait_for_status("readiness", 500);
     waits.terminate();
     assert!(waits.exits_successfully(), "{}", waits.log_output());
+}
+
+#[test]
+fn a_failed_start_exits_with_1_and_invalid_settings_with_2() {
+    for (mode, expected_code) in [("refuses", 1), ("fails", 1), ("invalid settings", 2)] {
+        let mut shop = Shop::start(mode);
+        shop.set_database(true);
+
+        let code = shop.process.wait_for_exit().code();
+        assert_eq!(code, Some(expected_code), "{mode}: {}", shop.log_output());
+    }
+}
+
+#[test]
+fn on_stop_callbacks_run_in_reverse_order() {
+    let mut shop = Shop::start("");
+    shop.set_database(true);
+    shop.wait_for_status("readiness", 200);
+
+    shop.terminate();
+    assert!(shop.exits_successfully(), "{}", shop.log_output());
+
+    // The application registers `flush` before `drain`.
+    let log = shop.log_output();
+    let (_, after_drain) = log.split_once("drained the outbox").expect(&log);
+    assert!(after_drain.contains("flushed"), "{log}");
 }
 
 #[test]
