@@ -290,6 +290,31 @@ fn duplicate_and_unknown_responses_are_ignored() {
 }
 
 #[test]
+fn a_running_saga_keeps_the_definition_with_which_it_started() {
+    let definition_ending_with = |method: &str| {
+        let states = json!({
+            "A": service_task("debit", json!({"Next": "B"})),
+            "B": service_task(method, json!(null)),
+        });
+        build_definition("transfer", json!(null), states)
+    };
+    let mut harness = SagaHarness::with_definition(&definition_ending_with("oldCredit"), |_| None);
+    harness.start("transfer", json!({})).unwrap();
+
+    // The definition is replaced while the first call is open.
+    harness.define(&definition_ending_with("newCredit"));
+    let running_debit = harness.unanswered[0];
+    harness.deliver_outcome(running_debit, succeeds_with(json!(1)).unwrap());
+    assert_eq!(harness.calls, ["0 debit []", "0 oldCredit []"]);
+
+    // A saga that starts now uses the new definition.
+    harness.start_as("later", "transfer", json!({})).unwrap();
+    let later_debit = harness.unanswered[2];
+    harness.deliver_outcome(later_debit, succeeds_with(json!(1)).unwrap());
+    assert_eq!(harness.calls[2..], ["0 debit []", "0 newCredit []"]);
+}
+
+#[test]
 fn asynchronous_state_does_not_block_the_saga() {
     let states = json!({"A": service_task("a", json!({"IsAsync": true, "Output": {"r": "$.#root"}, "Next": "B"})), "B": service_task("b", json!(null))});
 
