@@ -73,9 +73,13 @@ impl SeataClient {
     }
 
     fn register_resource_manager(&mut self, resource_ids: &str) {
+        self.register_resource_manager_of("app", resource_ids);
+    }
+
+    fn register_resource_manager_of(&mut self, application: &str, resource_ids: &str) {
         let identify = IdentifyRequest {
             version: "2.6.0".into(),
-            application_id: "app".into(),
+            application_id: application.into(),
             transaction_group: "group".into(),
             extra_data: String::new(),
         };
@@ -119,6 +123,23 @@ impl SeataClient {
             }
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Waits for the commit of a branch and reports success. Returns the branch's ID.
+    fn commit_next_branch(&mut self) -> i64 {
+        let (_, request_id, request) = self.receive().unwrap();
+        let Message::BranchCommit(end) = request else {
+            panic!("{request:?}");
+        };
+
+        let response = Message::BranchCommitResult(BranchEndResponse {
+            outcome: Outcome::SUCCESS,
+            xid: end.xid,
+            branch_id: end.branch_id,
+            status: BranchStatus::PhaseTwoCommitted,
+        });
+        self.send(Kind::Response, request_id, &response);
+        end.branch_id
     }
 }
 
@@ -465,6 +486,69 @@ fn reconnecting_participant_gets_the_decision_after_a_node_kill() {
         coordinator.node.kill();
         coordinator.node.restart();
     }
+}
+
+/// Clients treat `Finished` as a rollback, so a committed transaction must not get that status.
+#[test]
+fn a_repeated_commit_gets_its_status_from_the_archive() {
+    let root = tempfile::tempdir().unwrap();
+    let coordinator = start_coordinator(root.path());
+    coordinator.node.wait_for_ready();
+    let mut participant = SeataClient::connect(&coordinator.listen);
+    participant.register_resource_manager("inventory");
+    let mut client = SeataClient::connect(&coordinator.listen);
+    client.register_resource_manager("other");
+
+    let committed = client.begin("committed");
+    participant.register_branch(&committed, BranchType::Tcc, "inventory", "");
+    client.send(
+        Kind::Request,
+        77,
+        &Message::GlobalCommit(xid_request(&committed)),
+    );
+    participant.commit_next_branch();
+    client.receive().unwrap();
+
+    let rolled_back = client.begin("rolled back");
+    client.call(&Message::GlobalRollback(xid_request(&rolled_back)));
+    coordinator.wait_for_output(&["list"], |output| output == "no transactions\n");
+
+    for (xid, status) in [
+        (committed, GlobalStatus::Committed),
+        (rolled_back, GlobalStatus::Finished),
+    ] {
+        assert_eq!(
+            client.call(&Message::GlobalCommit(xid_request(&xid))),
+            Message::GlobalCommitResult(Outcome::SUCCESS, status)
+        );
+    }
+}
+
+#[test]
+fn another_application_finishes_an_at_branch_but_no_tcc_branch() {
+    let root = tempfile::tempdir().unwrap();
+    let coordinator = start_coordinator(root.path());
+    coordinator.node.wait_for_ready();
+
+    // Only the other application serves the resource of the branches.
+    let mut owner = SeataClient::connect(&coordinator.listen);
+    owner.register_resource_manager_of("shop", "other");
+    let mut other_application = SeataClient::connect(&coordinator.listen);
+    other_application.register_resource_manager_of("billing", "ledger");
+
+    // The TCC branch is committed first, so a call for it would arrive first.
+    let tcc_xid = owner.begin("tcc");
+    owner.register_branch(&tcc_xid, BranchType::Tcc, "ledger", "");
+    owner.call(&Message::GlobalCommit(xid_request(&tcc_xid)));
+
+    let at_xid = owner.begin("at");
+    let at_branch = owner.register_branch(&at_xid, BranchType::At, "ledger", "account:1");
+    owner.call(&Message::GlobalCommit(xid_request(&at_xid)));
+
+    assert_eq!(other_application.commit_next_branch(), at_branch);
+    coordinator.wait_for_output(&["list"], |output| {
+        output.contains(&tcc_xid) && !output.contains(&at_xid)
+    });
 }
 
 /// Invalid input from one client does not affect other clients.
