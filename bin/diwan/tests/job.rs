@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use diwan_core_net::{ClientAuth, Pem, ServerTls};
 use diwan_testkit::{
-    Node, decode_output, eventually_value, free_address, raw_http_request, wait_timeout,
+    Node, decode_output, eventually, eventually_value, free_address, raw_http_request, wait_timeout,
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -123,8 +123,9 @@ type ReceivedRuns = BTreeMap<u64, (u64, String, u32)>;
 /// An executor of the application `bank`.
 ///
 /// The handler `fail` fails, and `mute` never reports a result. The handler `busy` rejects the
-/// first attempt, as the Go executor does while a job is running. All other handlers succeed. A run
-/// with the parameter `refuse` is rejected.
+/// first attempt, as the Go executor does while a job is running. The handler `hang` does not
+/// respond to the first attempt. All other handlers succeed. A run with the parameter `refuse` is
+/// rejected, and one with the parameter `no-log` has an empty log.
 #[derive(Clone)]
 struct Executor {
     address: String,
@@ -171,6 +172,12 @@ impl Executor {
         let is_rejected = match run {
             Some(run) if is_run => {
                 let deliveries = self.record_run(run, &head, &body);
+                if body["executorHandler"] == "hang" && deliveries == 1 {
+                    // Keep the connection open until the node closes it.
+                    stream.read_to_end(&mut Vec::new()).ok()?;
+                    return None;
+                }
+
                 (body["executorHandler"] == "busy" && deliveries == 1)
                     || body["executorParams"] == "refuse"
             }
@@ -178,8 +185,9 @@ impl Executor {
         };
 
         // The content responds to a request for the run's log.
-        let has_started = run.is_some_and(|run| self.runs.lock().contains_key(&run));
-        let text = if has_started { "begun" } else { "" };
+        let received = run.and_then(|run| self.runs.lock().get(&run).cloned());
+        let has_log = received.is_some_and(|(_, params, _)| params != "no-log");
+        let text = if has_log { "begun" } else { "" };
         let content =
             json!({ "fromLineNum": 1, "toLineNum": 1, "logContent": text, "isEnd": true });
 
@@ -478,6 +486,33 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
         let (due, _, deliveries) = &received_runs[&run["id"].as_u64().unwrap()];
         assert_eq!(run["due"], *due);
         assert!((1..=2).contains(deliveries), "{run}");
+    }
+}
+
+#[test]
+fn the_next_leader_repeats_a_run_only_if_no_executor_log_shows_it() {
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let mut server = SchedulerNode::start(root.path(), &id, &id);
+    server.wait_for_api();
+    let executor = Executor::start(&[&server]);
+
+    for (job, expected_deliveries) in [("with-log", 1), ("no-log", 2)] {
+        let add = ["add", job, "--app", "bank", "--handler", "hang"];
+        server.job_cli_ok(&[&add[..], &["--params", job]].concat());
+        let output = server.job_cli_ok(&["run", job]);
+        let run_id: u64 = output.trim().strip_prefix("run ").unwrap().parse().unwrap();
+
+        // The node is killed while it waits for the response, so it has not recorded the send.
+        eventually("the first delivery", || {
+            executor.runs.lock().contains_key(&run_id)
+        });
+        server.node.restart();
+        server.wait_for_api();
+
+        server.wait_for_runs(job, |runs| runs.iter().any(|run| run["state"] != "DECIDED"));
+        let deliveries = executor.runs.lock()[&run_id].2;
+        assert_eq!(deliveries, expected_deliveries, "{job}");
     }
 }
 
