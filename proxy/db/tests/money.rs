@@ -105,6 +105,25 @@ fn recovery_commits_a_branch_that_lost_its_connection_after_the_decision() {
 
 #[test]
 #[ignore = "needs a database server"]
+fn connection_loss_in_the_commit_of_the_only_changed_database_is_an_unknown_outcome() {
+    let (_running, relays, mut client) = start_bank("doubt");
+    client.query_ok("BEGIN");
+    client.query_ok("UPDATE account SET balance = balance + 10 WHERE id = 1");
+    let cut = relays[1].set_trigger(Trigger {
+        word: "XA COMMIT".into(),
+        cuts: true,
+    });
+
+    let error = client.query("COMMIT").unwrap_err();
+    cut.recv().unwrap();
+    relays[1].restore();
+
+    // The state 40001 would invite the client to repeat a transaction that may have committed.
+    assert_eq!(&error.state, b"08007", "{error}");
+}
+
+#[test]
+#[ignore = "needs a database server"]
 fn a_lost_connection_ends_the_transaction_and_the_session() {
     let (running, relays, mut client) = start_bank("lost");
     begin_transfer(&mut client);
