@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use diwan_app_guard::{Call, Decision, Entry, Guard};
 use diwan_testkit::{
-    Node, decode_output, eventually, free_address, raw_http_request, wait_timeout,
+    Cluster, Node, decode_output, eventually, eventually_value, free_address, raw_http_request,
+    wait_for_leader, wait_for_listener, wait_timeout,
 };
 
-use crate::support::{diwan, start_node_with_all_roles};
+use crate::support::{disable_roles_except, diwan, node_builder, start_node_with_all_roles};
 
 /// A node that runs only the token server.
 pub struct TokenServer {
@@ -87,16 +88,9 @@ impl TokenServer {
 
     /// Requests one token of a flow rule.
     pub fn request_token(&self, flow_id: i64) -> diwan_wire_sentinel::Status {
-        let mut request = Vec::new();
-        let mut response = [0; 16];
-        diwan_wire_sentinel::write_flow(&mut request, 1, flow_id, 1);
         let mut stream = TcpStream::connect(&self.tokens).unwrap();
         stream.set_read_timeout(Some(wait_timeout())).unwrap();
-        stream.write_all(&request).unwrap();
-        stream.read_exact(&mut response).unwrap();
-        diwan_wire_sentinel::read_reply(&response[2..])
-            .unwrap()
-            .status
+        request_tokens(&mut stream, flow_id, 1)
     }
 
     /// Sends a command as Sentinel's dashboard does.
@@ -104,6 +98,60 @@ impl TokenServer {
         let host = format!("Host: {}\r\n", self.commands);
         raw_http_request(&self.commands, &format!("GET /{command}"), &host, "")
     }
+}
+
+/// Requests `count` tokens of a flow rule.
+fn request_tokens(stream: &mut TcpStream, flow_id: i64, count: u32) -> diwan_wire_sentinel::Status {
+    let mut request = Vec::new();
+    diwan_wire_sentinel::write_flow(&mut request, 1, flow_id, count);
+    stream.write_all(&request).unwrap();
+
+    let mut response = [0; 16];
+    stream.read_exact(&mut response).unwrap();
+    diwan_wire_sentinel::read_reply(&response[2..])
+        .unwrap()
+        .status
+}
+
+/// Connects to the default token port of `node`, and announces the client's namespace.
+fn connect_token_client(node: &Node, namespace: &str) -> TcpStream {
+    let mut stream = wait_for_listener(format!("{}:18730", node.host));
+    stream.set_read_timeout(Some(wait_timeout())).unwrap();
+
+    let mut ping = Vec::new();
+    diwan_wire_sentinel::write_ping(&mut ping, 1, namespace);
+    stream.write_all(&ping).unwrap();
+
+    let mut pong = [0; 12];
+    stream.read_exact(&mut pong).unwrap();
+    stream
+}
+
+#[test]
+fn a_per_client_threshold_counts_the_clients_of_all_nodes() {
+    let root = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(root.path(), 2, |_| {
+        node_builder().args(disable_roles_except(&["quota"]))
+    });
+    let leader = wait_for_leader(&cluster, "quota");
+
+    // URL-encoded: `[{"resource":"r","count":5,"clusterMode":true,
+    // "clusterConfig":{"flowId":7,"thresholdType":0}}]`.
+    let rule = "%5B%7B%22resource%22%3A%22r%22%2C%22count%22%3A5%2C%22clusterMode%22%3Atrue%2C%22clusterConfig%22%3A%7B%22flowId%22%3A7%2C%22thresholdType%22%3A0%7D%7D%5D";
+    let request = format!("GET /cluster/server/modifyFlowRules?namespace=shop&data={rule}");
+    let commands = format!("{}:8719", cluster[leader].host);
+    eventually_value(
+        || raw_http_request(&commands, &request, "Host: localhost\r\n", ""),
+        |response| matches!(response, Some((200, body)) if body == "success"),
+    );
+
+    // Ten tokens in one request exceed the limit unless both clients count.
+    let mut leader_client = connect_token_client(&cluster[leader], "shop");
+    let _follower_client = connect_token_client(&cluster[1 - leader], "shop");
+    eventually_value(
+        || request_tokens(&mut leader_client, 7, 10),
+        |status| *status == diwan_wire_sentinel::Status::Ok,
+    );
 }
 
 #[test]
