@@ -161,6 +161,22 @@ fn a_lane_receives_queues_only_without_a_base_consumer() {
 }
 
 #[test]
+fn a_lane_that_shares_queues_receives_them_next_to_a_base_consumer() {
+    let rules = rules_with(&[
+        parse_lane(
+            "sharing",
+            json!({ "members": ["v=2"], "shares_queues": true }),
+        ),
+        parse_lane("isolated", json!({ "members": ["v=3"] })),
+    ]);
+    let routing = derive_routing(&rules, &["10.0.0.2:80 v=2", "10.0.0.3:80 v=3"]);
+
+    let hosts = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+    let members = hosts.map(|host| routing.place(&parse_client(Consumer, host)));
+    assert_eq!(select_consumers(&members), [true, true, false]);
+}
+
+#[test]
 fn an_invalid_or_overlapping_lane_changes_nothing() {
     let entry = json!({ "name": "user", "values": ["alice"], "percent": 5 });
     let rules = rules_with(&[parse_lane(
