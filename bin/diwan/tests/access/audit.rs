@@ -1,10 +1,16 @@
-//! The audit log covers the changes that any node of a cluster has received.
+//! The audit log covers the changes that any node of a cluster has received, and stores them
+//! durably.
 
-use diwan_testkit::{eventually_value, free_host};
+use std::time::Duration;
+use std::{fs, thread};
+
+use diwan_testkit::{eventually_value, free_host, raw_http_request};
 use serde_json::{Value, json};
 
 use super::node::LoginNode;
-use crate::support::stable_leader_settings;
+use crate::support::{
+    compile_preload_library, disable_roles_except, node_builder, stable_leader_settings,
+};
 
 /// Returns the node and the two descriptions of each change in a response of `/audit`.
 fn summarize_changes(log: &Value) -> Vec<Value> {
@@ -49,4 +55,39 @@ fn one_node_lists_the_changes_of_all_nodes_and_names_a_missing_one() {
         log["warnings"][0].as_str().unwrap().contains(&peers[2]),
         "{log}"
     );
+}
+
+#[test]
+fn the_admin_api_responds_only_after_the_entry_is_on_disk() {
+    let root = tempfile::tempdir().unwrap();
+    let library = compile_preload_library("hung_sync", root.path());
+    let hang_file = root.path().join("hang");
+    let node = node_builder()
+        .args(disable_roles_except(&["config"]))
+        .env("LD_PRELOAD", library.display())
+        .env("HANG_FILE", hang_file.display())
+        .start_on_host(&root.path().join("data"), &free_host());
+    node.wait_for_ready();
+
+    // A change of the log level writes nothing but its audit entry. The first one creates the file.
+    node.wait_for_ok("PUT /log-level?filter=info", "");
+
+    fs::write(&hang_file, "").unwrap();
+    let admin = node.admin.clone();
+    let change = thread::spawn(move || {
+        let headers = format!("Host: {admin}\r\n");
+        raw_http_request(&admin, "PUT /log-level?filter=warn", &headers, "")
+    });
+    eventually_value(
+        || fs::read_to_string(node.data.join("audit/changes.jsonl")).unwrap(),
+        |entries| entries.contains("filter=warn"),
+    );
+
+    // The pause gives an early response time to arrive. A slow host cannot fail the assertion.
+    thread::sleep(Duration::from_millis(200));
+    assert!(!change.is_finished(), "the node responded before the sync");
+
+    fs::remove_file(&hang_file).unwrap();
+    let (status, body) = change.join().unwrap().unwrap();
+    assert_eq!(status, 200, "{body}");
 }
