@@ -183,6 +183,44 @@ fn a_rollout_can_be_widened_halted_and_promoted() {
 }
 
 #[test]
+fn an_address_takes_precedence_over_a_label_and_a_label_over_a_percentage() {
+    // The names of the gray releases must not matter, so both orders are tested.
+    for [address_name, label_name, percentage_name] in [["a", "b", "c"], ["c", "b", "a"]] {
+        let address = Audience::Ips(["10.0.0.1".parse().unwrap()].into());
+        let label = Audience::Label {
+            name: "zone".into(),
+            value: "east".into(),
+        };
+        let percentage = Audience::Percent(100);
+
+        let mut log = TestLog::new();
+        log.publish("live", None).unwrap();
+        log.publish("label", Some((label_name, label))).unwrap();
+        log.publish("address", Some((address_name, address)))
+            .unwrap();
+        log.publish("percentage", Some((percentage_name, percentage)))
+            .unwrap();
+
+        let state = log.state.lock();
+        let item = state.item(&test_key()).unwrap();
+        for (ip, zone, expected) in [
+            ("10.0.0.1", "east", "address"),
+            ("10.0.0.1", "west", "address"),
+            ("10.0.0.2", "east", "label"),
+            ("10.0.0.2", "west", "percentage"),
+        ] {
+            let client = Client {
+                ip: ip.to_owned(),
+                labels: [("zone".to_owned(), zone.to_owned())].into(),
+                ..Client::default()
+            };
+            let release = item.release_for(&test_key(), &client).unwrap();
+            assert_eq!(&*release.content, expected, "{ip} in {zone}");
+        }
+    }
+}
+
+#[test]
 fn publishing_an_unchanged_value_creates_no_release() {
     let mut log = TestLog::new();
     let first = log.publish("same", None);
