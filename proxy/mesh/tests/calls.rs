@@ -249,3 +249,36 @@ async fn route_adds_headers_to_bolt_responses() {
     assert_eq!(headers, [("zone", "a,b")]);
     assert_eq!((frame.head.id, frame.content), (7, &b"content"[..]));
 }
+
+/// MOSN reports the status 6, which tells the caller that the call was not executed.
+#[tokio::test]
+async fn a_lost_host_connection_has_the_bolt_status_16() {
+    let (listener, host) = bind_host().await;
+    let mut proxy = start_proxy(&[host], "", "");
+    let text = std::fs::read_to_string(proxy.file()).unwrap();
+    std::fs::write(proxy.file(), text.replace(r#""dubbo""#, r#""bolt""#)).unwrap();
+    proxy.restart().await;
+
+    let head = diwan_wire_bolt::Head::request(7, 1, 60_000);
+    let mut request = Vec::new();
+    let mut writer = FrameWriter::begin(&mut request, head, b"class");
+    writer.header(|out| write_entry(out, "service", "com.x.Echo"));
+    writer.finish().unwrap();
+
+    let mut caller = TcpStream::connect(proxy.addr).await.unwrap();
+    caller.write_all(&request).await.unwrap();
+
+    // The host receives the request, and disconnects without a response.
+    let mut host_connection = listener.accept().await.unwrap().0;
+    read_bolt_frame(&mut host_connection).await;
+    drop(host_connection);
+
+    let response = read_bolt_frame(&mut caller).await;
+    let Ok(Decoded::Frame { frame, .. }) = diwan_wire_bolt::decode(&response, usize::MAX) else {
+        panic!("no frame")
+    };
+    assert_eq!(
+        frame.head.kind,
+        diwan_wire_bolt::Kind::Response { status: 16 }
+    );
+}
