@@ -37,12 +37,16 @@ def output_of(*command: object, variables: Mapping[str, str] | None = None, cwd:
     return process.stdout
 
 
-def parse_records(output: str) -> list[Record]:
-    """Returns the JSON lines of a report. A server that fails requests must not look fast, so that is an error."""
+def parse_json_lines(output: str) -> list[Record]:
     records = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     if not records:
         raise RuntimeError(f"the load generator has printed no result: {output[-1500:]}")
+    return records
 
+
+def parse_records(output: str) -> list[Record]:
+    """Returns the JSON lines of a report. A server that fails requests must not look fast, so that is an error."""
+    records = parse_json_lines(output)
     for record in records:
         if any(record.get(key) for key in ("errors", "unanswered", "wrong", "lost")):
             raise RuntimeError(f"requests have failed: {record}")

@@ -6,15 +6,16 @@ from typing import NamedTuple
 
 from runner import INTEROP
 from runner.benchmark import CPU, MEMORY, P50_MS, P99_MS, RATE, Benchmark, Headline, Run
-from runner.processes import in_case, options, output_of, parse_records, parse_text, resident_mib, select
+from runner.processes import in_case, options, output_of, parse_json_lines, parse_text, resident_mib, select
 from runner.results import DIWAN, Figure, Figures
 from testkit import Node, eventually, free_port
 
 from .remoting import RemotingClient
 
 METHOD = """Compared with RocketMQ 5.5 and its Java client, which shares the cores with the server. Diwan and `SYNC_FLUSH` acknowledge
-a message once it is on disk, and `ASYNC_FLUSH` does so earlier. RocketMQ's figures include its name server. The other tables use
-the Rust generator, with batches of 64 messages of 128 B unless noted."""
+a message once it is on disk, and `ASYNC_FLUSH` does so earlier. RocketMQ's figures include its name server. It rejects sends
+when it is overloaded, and the rates count only those that succeed. The other tables use the Rust generator, with batches of 64
+messages of 128 B unless noted."""
 
 SYNC_FLUSH = "RocketMQ, `SYNC_FLUSH`"
 ASYNC_FLUSH = "RocketMQ, `ASYNC_FLUSH`"
@@ -41,12 +42,12 @@ def start_rocketmq(run: Run, flush: str) -> Broker:
 
 def measure_java_client(run: Run, broker: Broker) -> Figures:
     def load(mode: str, **more: object) -> list[dict[str, float]]:
-        return parse_records(output_of(INTEROP / "rocketmq/run", mode, *options(namesrv=f"127.0.0.1:{broker.name_server_port}", **more)))
+        return parse_json_lines(output_of(INTEROP / "rocketmq/run", mode, *options(namesrv=f"127.0.0.1:{broker.name_server_port}", **more)))
 
     figures: Figures = {}
     for record in load("bench", pids=",".join(broker.pids), in_flight="64,1024", seconds=run.seconds, warmup=run.size(15, quick=5), floor=run.work):
         case = f"{record['bytes']:,} B, {record['in_flight']:,} in flight"
-        figures |= select(record, case, server_cpu_us_per_msg=CPU, msgs_per_s=RATE)
+        figures |= select(record, case, server_cpu_us_per_msg=CPU, msgs_per_s=RATE, errors=Figure("failed sends", "count"))
 
     latency = load("latency", rate=run.size(500, quick=50), seconds=2 * run.seconds)[0]
     figures |= select(latency, "From send to callback, 500 per second", p50_ms=P50_MS, p99_ms=P99_MS)
