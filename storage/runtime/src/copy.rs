@@ -32,26 +32,33 @@ pub enum CopyError {
          again once `diwan cluster status` shows a leader"
     )]
     NoLeader(String),
-    /// This node lacks acknowledged writes, and is not catching up.
-    #[error(
-        "log {0}: this node lags behind the leader and is not catching up, for example because \
-         its disk is full; use another node, or see `diwan cluster status`"
-    )]
-    Lagging(String),
     /// This node is not a member, so its log may be incomplete.
     #[error(
         "log {0}: this node is not a member; use a node that is, or finish `diwan cluster add`"
     )]
     NoMember(String),
-    /// A file is corrupt or missing, and could not be repaired.
-    #[error("{0}")]
-    Damaged(Damage),
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
-    /// The log or snapshot could not be read.
+    /// The log or snapshot could not be read. The error's kind is `InvalidData` for a damaged file
+    /// that was not repaired, and `TimedOut` if this node lags and is not catching up.
     #[error("log {0}: {1}")]
     Io(String, io::Error),
+}
+
+// The enum is exhaustive in earlier releases, so further causes cannot have their own variants.
+impl CopyError {
+    pub(crate) fn damaged(group: &str, damage: &Damage) -> Self {
+        let error = io::Error::new(io::ErrorKind::InvalidData, damage.to_string());
+        Self::Io(group.to_owned(), error)
+    }
+
+    fn lagging(group: &str) -> Self {
+        let message = "this node lags behind the leader and is not catching up, for example because \
+                       its disk is full; use another node, or see `diwan cluster status`";
+        let error = io::Error::new(io::ErrorKind::TimedOut, message);
+        Self::Io(group.to_owned(), error)
+    }
 }
 
 /// Returns the directory of a group's attachments, relative to the data directory.
@@ -186,7 +193,7 @@ impl LogCopy {
             let error = io::Error::new(error.kind(), format!("{}: {error}", path.display()));
             node.damage.get(&path).map_or_else(
                 || CopyError::Io(self.group.clone(), error),
-                CopyError::Damaged,
+                |damage| CopyError::damaged(&self.group, &damage),
             )
         })
     }
@@ -269,7 +276,7 @@ impl NodeHandle {
 
             let previous = std::mem::replace(&mut applied, self.applied_index(group, timeout));
             if applied <= previous {
-                return Err(CopyError::Lagging(group.to_owned()));
+                return Err(CopyError::lagging(group));
             }
         }
     }

@@ -2,6 +2,7 @@
 //! machine receives the missed events afterwards.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use diwan_storage_log::Event;
@@ -92,7 +93,7 @@ async fn node_serves_other_groups_while_a_snapshot_loads() {
         let node = late_node.handle.clone();
         let copy = move || node.copy_log("slow", Duration::from_millis(300)).map(drop);
         match tokio::task::spawn_blocking(copy).await.unwrap() {
-            Err(CopyError::Lagging(_)) => Ok(()),
+            Err(CopyError::Io(_, error)) if error.kind() == ErrorKind::TimedOut => Ok(()),
             Err(error) => Err(error),
             Ok(()) => panic!("the copy lacks acknowledged writes"),
         }

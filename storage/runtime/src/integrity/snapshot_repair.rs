@@ -160,7 +160,7 @@ impl NodeHandle {
             node.wait_for_intact_snapshot(group_index, timeout)
         });
         match wait.blocking_recv() {
-            Ok(Some(damage)) => Err(CopyError::Damaged(damage)),
+            Ok(Some(damage)) => Err(CopyError::damaged(group, &damage)),
             // `copy_log` reports an unknown group and a stopped node.
             Ok(None) | Err(_) => Ok(()),
         }
