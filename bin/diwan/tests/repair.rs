@@ -411,7 +411,7 @@ fn damage_to_the_log_and_the_identity_is_never_silent() {
     assert_rejected("the end of the log is missing");
 
     flip_middle_bit(&identity);
-    assert_rejected("node is corrupt");
+    assert_rejected("node: the file is corrupt");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The errors that end a node, and their exit codes.
 
+use std::io;
+
 use diwan_service_role::RoleError;
 use diwan_storage_runtime::{DirectoryError, StartError};
 
@@ -43,7 +45,7 @@ impl ServeError {
                 | DirectoryError::NoNode(_)
                 | DirectoryError::HasLogs(_)
                 | DirectoryError::HalfCopied(_) => 6,
-                DirectoryError::CorruptIdentity(_) => 7,
+                DirectoryError::Io { error, .. } if error.kind() == io::ErrorKind::InvalidData => 7,
                 DirectoryError::Io { .. } => 8,
             },
             Self::Start(error) if error.is_disk_full() => 8,

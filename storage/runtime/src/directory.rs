@@ -28,7 +28,7 @@ const ENTRIES_DIRECTORY: &str = "entries";
 /// Reason why a data directory cannot be used. Its data was left unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// A file operation failed.
+    /// A file operation failed. The error's kind is `InvalidData` if the `node` file is corrupt.
     #[error("{path}: {error}")]
     Io {
         /// Path of the file or directory.
@@ -68,13 +68,6 @@ pub enum DirectoryError {
          If a member has lost that file, remove the member, move the directory away and add it again"
     )]
     Foreign(PathBuf),
-    /// The `node` file fails its checksum.
-    #[error(
-        "{0} is corrupt. Remove the node with `diwan cluster remove`, move its data directory \
-         away, start it with --join, and add it with `diwan cluster add`. If it is the only \
-         member, correct the file and delete its checksum line"
-    )]
-    CorruptIdentity(PathBuf),
     /// The write-ahead log is missing, so this node's votes and acknowledged writes are lost.
     #[error(
         "{0} belongs to this node, but its write-ahead log is missing, so acknowledged writes \
@@ -443,7 +436,13 @@ fn read_identity(path: &Path) -> Result<String, DirectoryError> {
         None => !text.is_empty(),
     };
     let text = String::from_utf8(bytes).ok().filter(is_intact);
-    text.ok_or_else(|| DirectoryError::CorruptIdentity(path.to_owned()))
+    let message = "the file is corrupt. Remove the node with `diwan cluster remove`, move its data \
+                   directory away, start it with --join, and add it with `diwan cluster add`. If it \
+                   is the only member, correct the file and delete its checksum line";
+    text.ok_or_else(|| DirectoryError::Io {
+        path: path.to_owned(),
+        error: io::Error::new(io::ErrorKind::InvalidData, message),
+    })
 }
 
 fn is_empty_directory(directory: &Path) -> bool {
