@@ -69,7 +69,7 @@ def prepare(systems: list[str], arguments: argparse.Namespace) -> None:
         benchmark.install()
 
     programs = {program for benchmark in benchmarks for program in benchmark.programs}
-    if programs and arguments.programs is None:
+    if arguments.programs is None:
         selection = [*(f"--package={package}" for package in PACKAGES), *(f"--bin={program}" for program in sorted(programs))]
         subprocess.run(["cargo", "build", "--locked", "--profile", SHIPPED_PROFILE, *selection], cwd=ROOT, check=True)
 

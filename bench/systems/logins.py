@@ -7,7 +7,7 @@ from runner.processes import cpu_s, in_case, options, output_of, parse_text
 from runner.results import Figures
 from testkit import Node, http_request
 
-from .mq import parse_sends
+from .mq import parse_sends, send
 
 METHOD = """The generators send the same credentials and signatures to a node without logins and to a node with logins, so the difference
 is the server's work alone. RocketMQ's signature covers the body, so its cost grows with the size of the message."""
@@ -41,8 +41,7 @@ def measure_requests(run: Run, login: str) -> Figures:
         figures[in_case(case, CPU)] = (cpu_s(node.pid) - before_s) * 1e6 / (figures[in_case(case, RATE)] * run.seconds)
 
         for case, shape in SENDS.items():
-            report = output_of(run.program("mqload"), *options(pid=node.pid, seconds=run.seconds), f"--secret={secret}", *shape)
-            figures |= parse_sends(report, case)
+            figures |= parse_sends(send(run, node, f"--secret={secret}", *shape), case)
         return figures
 
 

@@ -46,7 +46,6 @@ def write_config(run: Run, template: str, wire: str, port: int, upstream_port: i
         "listen": port,
         "upstream": upstream_port,
         "work": run.work,
-        "stream_filters": "",
         "mosn_protocol": mosn_protocol,
         "envoy_protocol": "http2_protocol_options" if wire == "grpc" else "http_protocol_options",
     }
