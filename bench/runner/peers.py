@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 from . import TARGET
@@ -15,6 +16,17 @@ def build_with_maven(directory: Path) -> None:
 
 def install_crate(name: str, version: str) -> None:
     subprocess.run(["cargo", "install", "--quiet", "--locked", "--root", PEERS, "--version", version, name], check=True)
+
+
+def install_go_programs(name: str, packages: Mapping[str, str]) -> None:
+    """Builds packages, each at its version, into `PEERS / name`. One module has them all, so shared code is compiled once."""
+    module = PEERS / name
+    module.mkdir(parents=True, exist_ok=True)
+    if not (module / "go.mod").exists():
+        (module / "go.mod").write_text("module peers\n")
+
+    subprocess.run(["go", "get", *(f"{package}@{version}" for package, version in packages.items())], cwd=module, check=True)
+    subprocess.run(["go", "build", "-o", ".", *packages], cwd=module, check=True)
 
 
 def install_wheel(name: str, version: str) -> None:
