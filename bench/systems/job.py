@@ -7,7 +7,9 @@ from runner.benchmark import CPU, MEMORY, RATE, Benchmark, Headline, Run
 from runner.peers import PEERS, install_crate
 from runner.processes import options, output_of, parse_text
 from runner.results import DIWAN, Figure, Figures
-from testkit import eventually, free_ports, http_request
+from testkit import Node, eventually, free_ports, http_request
+
+from .node import time_start_ms
 
 METHOD = """Compared with ratchjob 0.3.1. One node has 5,000 jobs that are due every second, and sends their runs to an executor that
 does nothing. The delay is the time from a run's due time to its arrival."""
@@ -21,10 +23,13 @@ RATCHJOB_JOB = {
 }
 
 
+def load_node(run: Run, node: Node, **more: object) -> str:
+    return output_of(run.program("jobload"), *options(listen="127.0.0.1:8080", admin=node.admin, pid=node.pid, seconds=run.seconds, **more))
+
+
 def load_new_node(run: Run, **more: object) -> str:
     with run.scope():
-        node = run.start_node(["job"])
-        return output_of(run.program("jobload"), *options(listen="127.0.0.1:8080", admin=node.admin, pid=node.pid, seconds=run.seconds, **more))
+        return load_node(run, run.start_node(["job"]), **more)
 
 
 def measure_diwan(run: Run, jobs: int) -> Figures:
@@ -54,16 +59,33 @@ def measure_ratchjob(run: Run, jobs: int) -> Figures:
 
 def measure_limits(run: Run) -> Figures:
     figures = parse_text(load_new_node(run, jobs=run.size(2_000, quick=20), every_ms=100), "20,000 due times per second", {"# runs/s": RATE})
-    return figures | parse_text(load_new_node(run, armed=run.size(1_000_000, quick=1_000)), "A million scheduled jobs", {"s: # MiB": MEMORY})
+
+    case = "A million scheduled jobs"
+    with run.scope():
+        node = run.start_node(["job"])
+        figures |= parse_text(load_node(run, node, armed=run.size(1_000_000, quick=1_000)), case, {"s: # MiB": MEMORY})
+
+        node.kill()
+        return figures | {Figure(f"{case}: restart after `kill -9`, until ready", "ms"): time_start_ms(node)}
+
+
+def measure_job_sizes(run: Run) -> Figures:
+    patterns = {"# B of memory": Figure("in memory", "B"), "# B in a snapshot": Figure("in a snapshot", "B")}
+
+    figures: Figures = {}
+    for kind, case in {"once": "Single run", "daily": "Daily cron expression"}.items():
+        figures |= parse_text(output_of(run.program("armed"), run.size(1_000_000, quick=1_000), kind), case, patterns)
+    return figures
 
 
 def measure(run: Run) -> None:
     jobs = run.size(5_000, quick=200)
     run.compare("Runs", {DIWAN: partial(measure_diwan, run, jobs), "ratchjob": partial(measure_ratchjob, run, jobs)})
     run.compare("Limits", {DIWAN: partial(measure_limits, run)})
+    run.compare("Size of a job", {DIWAN: partial(measure_job_sizes, run)})
 
 
 BENCHMARK = Benchmark(
-    METHOD, measure, ["diwan", "jobload"], install=partial(install_crate, "ratchjob", "0.3.1"),
+    METHOD, measure, ["diwan", "jobload", "armed"], install=partial(install_crate, "ratchjob", "0.3.1"),
     headline=Headline("Job run: ratchjob", f"{CASE}: {CPU.name}", "ratchjob"),
 )

@@ -1,17 +1,19 @@
 """The Raft library, through the key-value store of examples/kv."""
 
+import re
 import time
 from functools import partial
 from typing import NamedTuple
 
 from runner import INTEROP
 from runner.benchmark import CPU, MEMORY, P50_US, RATE, Benchmark, Headline, Run
-from runner.processes import in_case, options, output_of, parse_records, resident_mib, select
+from runner.processes import in_case, options, output_of, parse_records, parse_text, resident_mib, select
 from runner.results import DIWAN, Figure, Figures
 from testkit import TIMEOUT_S, Server, eventually, free_ports
 
 METHOD = """Compared with JRaft 1.3.15. Each product runs a key-value store in three processes on one disk, and the CPU time is the sum
-of all three. For the failover, Diwan has the election timeout of its node, 400 ms, and JRaft has its default of 1 s."""
+of all three. For the failover, Diwan has the election timeout of its node, 400 ms, and JRaft has its default of 1 s. A single
+write is bounded by three concurrent `fdatasync` calls and two round trips. The last two tables measure libraries in one process."""
 
 JRAFT = INTEROP / "jraft/jraft"
 # The name of each case, the size of its values, its requests in flight, and further options.
@@ -22,6 +24,8 @@ CASES = [
     ("Write of 1 KiB", 1024, 1024, []),
     ("Linearizable read", 16, 64, ["--reads"]),
 ]
+# The units in which Rust prints a duration.
+UNITS_US = {"ns": 1e-3, "µs": 1, "ms": 1e3, "s": 1e6}
 
 
 class Group(NamedTuple):
@@ -68,6 +72,31 @@ def measure_failover(run: Run, *command: object) -> Figures:
         return figures | {Figure("From `kill -9` of the leader to the next write", "ms"): record["kill_to_accept_ms"]}
 
 
+def measure_log(run: Run) -> Figures:
+    with run.scope():
+        sizes = options(rounds=run.size(3, quick=1), large=run.size(64, quick=2), small=run.size(150, quick=5))
+        report = output_of(run.program("wal"), run.directory(), *sizes)
+
+    figures: Figures = {}
+    for size in ("1 MiB", "4 KiB"):
+        patterns = {
+            f"(?s){size}:.*?log: # MB/s": Figure("the log", "MB/s"),
+            f"(?s){size}:.*?raw: # MB/s": Figure("raw `pwrite` and `fdatasync`", "MB/s"),
+        }
+        figures |= parse_text(report, f"Batches of {size}", patterns)
+    return figures
+
+
+def measure_snapshot_pauses(run: Run) -> Figures:
+    report = output_of(run.program("freeze"), run.size(1 << 20, quick=1_000), 1024)
+
+    figures = {}
+    for state, label in {"A table of 1 GiB": "Table", "A million waiting sagas": "sagas"}.items():
+        value, unit = re.findall(rf"{label} frozen in ([\d.]+)(\w+)", report)[0]
+        figures[Figure(state, "µs")] = float(value) * UNITS_US[unit]
+    return figures
+
+
 def measure(run: Run) -> None:
     with run.scope():
         groups = {DIWAN: start_group(run, run.program("kv")), "JRaft": start_group(run, JRAFT, "node")}
@@ -76,7 +105,11 @@ def measure(run: Run) -> None:
     own = partial(measure_failover, run, run.program("kv"), "--election-timeout-ms", 400)
     run.compare("Elections", {DIWAN: own, "JRaft": partial(measure_failover, run, JRAFT, "node")})
 
+    run.compare("Write-ahead log", {DIWAN: partial(measure_log, run)})
+    run.compare("Pause of commands for a snapshot", {DIWAN: partial(measure_snapshot_pauses, run)})
+
 
 BENCHMARK = Benchmark(
-    METHOD, measure, ["kv", "raftload"], ["jraft"], headline=Headline("Raft write: JRaft", f"Write of 16 B, 64 in flight: {CPU.name}", "JRaft")
+    METHOD, measure, ["kv", "raftload", "wal", "freeze"], ["jraft"],
+    headline=Headline("Raft write: JRaft", f"Write of 16 B, 64 in flight: {CPU.name}", "JRaft"),
 )

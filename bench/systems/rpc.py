@@ -14,7 +14,8 @@ from testkit import Server, free_port
 
 METHOD = """Compared with SOFARPC 5.13.2, without SOFATracer. The server and the generator have one core each, and the generator
 replays frames of the Java client. A case is a number of connections times the requests in flight on each. The *bare* server
-returns constant bytes, so it shows the cost of the system calls alone."""
+returns constant bytes, so it shows the cost of the system calls alone. With one request in flight per connection, they bound the
+result."""
 
 SOFARPC = "SOFARPC"
 # The name of each recorded request, and a text that its response must contain.
@@ -23,7 +24,7 @@ PAYLOADS = {
     "echo1k": ("Echo of 1 KiB", "0123456789abcdef" * 60),
     "order": ("Object with 20 fields", "ORD-2020-0327-000000042"),
 }
-CASES = [("echo100", 1, 1), ("echo100", 100, 1), ("echo100", 10, 20), ("echo1k", 10, 20), ("order", 10, 20), ("order", 10, 100)]
+CASES = [("echo100", 1, 1), ("echo100", 100, 1), *((payload, 10, in_flight) for payload in PAYLOADS for in_flight in (20, 100))]
 JAVA = [
     "java", "-Xmx1g", "-Dmodule.load.list=*,!sofaTracer",
     *(f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in ("lang", "util", "math")),
@@ -90,6 +91,11 @@ def measure_hessian(*command: object) -> Figures:
     return parse_text(output_of(*LOAD_CORE, *command), PAYLOADS["order"][0], patterns)
 
 
+def measure_allocations(run: Run) -> Figures:
+    patterns = {"ready: #": Figure("ready at its first poll", "count"), "pending: #": Figure("not ready at its first poll", "count")}
+    return parse_text(output_of(run.program("allocations")), "Method", patterns)
+
+
 def measure(run: Run) -> None:
     with run.scope():
         ports = {product: free_port() for product in (DIWAN, SOFARPC, "Bare")}
@@ -104,9 +110,10 @@ def measure(run: Run) -> None:
 
     run.compare("Start", {product: partial(measure_start, run, product) for product in (DIWAN, "With `#[diwan::main]`", SOFARPC)})
     run.compare("Hessian", {DIWAN: partial(measure_hessian, run.program("hessian")), SOFARPC: partial(measure_hessian, *JAVA, "hessianbench")})
+    run.compare("Allocations of the server per request", {DIWAN: partial(measure_allocations, run)})
 
 
 BENCHMARK = Benchmark(
-    METHOD, measure, ["echo", "booted", "bare", "hessian", "rpcload"], ["java"], partial(build_with_maven, BENCH / "java"),
+    METHOD, measure, ["echo", "booted", "bare", "hessian", "allocations", "rpcload"], ["java"], partial(build_with_maven, BENCH / "java"),
     Headline("RPC call: SOFARPC", f"Echo of 100 B, 100 × 1: {CPU.name}", SOFARPC),
 )
