@@ -78,6 +78,15 @@ async function navigateMs(browser, url, route, selector) {
   return quantile(times, 0.5);
 }
 
+/** Returns the compressed size of the files that a page has loaded, without the responses of the API. */
+function transferredBytes(page) {
+  return page.evaluate(() =>
+    [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
+      .filter((entry) => entry.initiatorType !== "fetch")
+      .reduce((sum, entry) => sum + entry.encodedBodySize, 0),
+  );
+}
+
 async function cpuPercent(pid) {
   function ticks() {
     const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(")").at(-1).trim().split(" ");
@@ -116,6 +125,7 @@ try {
   const page = await newPage(browser);
   await page.goto(node.url);
   await settled(page);
+  console.log(`size of the first page: ${((await transferredBytes(page)) / 1000).toFixed(1)} kB`);
   console.log(`CPU of the node: ${idle.toFixed(1)}% of a core when idle, ${(await cpuPercent(node.pid)).toFixed(1)}% with an open overview`);
 
   await page.goto(`${node.url}/#${trace}`);

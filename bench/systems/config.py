@@ -13,7 +13,7 @@ from runner import INTEROP
 from runner.benchmark import CPU, MEMORY, P50_MS, P99_MS, Benchmark, Headline, Run
 from runner.processes import options, output_of, parse_records, select
 from runner.results import DIWAN, Figure, Figures
-from testkit import Node, free_port, http_request
+from testkit import Node, Server, free_port, http_request
 
 METHOD = """Compared with Nacos 2.2.4, with the Java client 3.2.1. The time until a listener has a change includes the client's two
 requests and its snapshot files. The cost of a push includes those requests. The crowds of listeners share the cores with the node."""
@@ -24,6 +24,20 @@ APOLLO_ADDRESS = "127.0.0.1:8080"
 
 def responds(port: int) -> bool:
     return http_request(f"127.0.0.1:{port}", "GET", "/nacos/v1/cs/configs?dataId=none&group=none")[0] in (200, 404)
+
+
+def start_nacos(run: Run, port: int) -> Server:
+    return run.start("Nacos", [INTEROP / "nacos-server/run.sh"], [], {"PORT": port, "RUN": run.directory()}, ready=partial(responds, port))
+
+
+def measure_start(run: Run, product: str) -> Figures:
+    with run.scope():
+        started = time.monotonic()
+        if product == DIWAN:
+            run.start_node(["config", "registry"], ready=partial(responds, OWN_PORT))
+        else:
+            start_nacos(run, free_port(1000, 1001))
+        return {Figure("Time to the first response", "ms"): (time.monotonic() - started) * 1000}
 
 
 def measure_java_client(run: Run, port: int, pid: int) -> Figures:
@@ -75,10 +89,12 @@ def measure_crowds(run: Run, node: Node) -> Figures:
 
 
 def measure(run: Run) -> None:
+    run.compare("Start", {product: partial(measure_start, run, product) for product in (DIWAN, "Nacos")})
+
     node = run.start_node(["config", "registry"], ports=[OWN_PORT])
     with run.scope():
         port = free_port(1000, 1001)
-        nacos = run.start("Nacos", [INTEROP / "nacos-server/run.sh"], [], {"PORT": port, "RUN": run.directory()}, ready=lambda: responds(port))
+        nacos = start_nacos(run, port)
         products = {DIWAN: partial(measure_java_client, run, OWN_PORT, node.pid), "Nacos": partial(measure_java_client, run, port, nacos.pid)}
         run.compare("Java client", products, jvms=["Nacos"])
 

@@ -20,7 +20,9 @@ def measure_pages(run: Run) -> Figures:
     visits = {f"(?m)^{route}: drawn after # ms": Figure(name, "ms") for route, name in PAGES.items()}
     frames = {"p50 # ms": Figure("frame time, p50", "ms"), "p95 # ms": Figure("frame time, p95", "ms")}
     loads = {"#% of a core when idle": Figure("idle", "% of a core"), "#% with an open": Figure("with an open overview", "% of a core")}
-    return parse_text(report, "First visit", visits) | parse_text(report, "Scrolling 10,000 spans", frames) | parse_text(report, "Node", loads)
+
+    figures = parse_text(report, "First visit", visits | {"first page: # kB": Figure("compressed size of the overview", "kB")})
+    return figures | parse_text(report, "Scrolling 10,000 spans", frames) | parse_text(report, "Node", loads)
 
 
 def measure(run: Run) -> None:

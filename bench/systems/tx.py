@@ -6,8 +6,10 @@ from runner import BENCH, INTEROP
 from runner.benchmark import CPU, MEMORY, P50_US, P99_US, RATE, Benchmark, Headline, Run
 from runner.peers import build_with_maven
 from runner.processes import options, output_of, parse_records, select
-from runner.results import DIWAN, Figures
+from runner.results import DIWAN, Figure, Figures
 from testkit import free_port, free_ports
+
+from .node import time_start_ms
 
 METHOD = """Compared with Seata 2.0.0. Each transaction is an empty begin and commit. Diwan responds once the transaction is finished
 and on disk, and Seata's file store responds before either. The *null* server responds immediately, so it shows the limit of the
@@ -47,7 +49,11 @@ def measure_open_transactions(run: Run) -> Figures:
     with run.scope():
         node = run.start_node(["tx"])
         output = output_of(run.program("txload"), *options(pid=node.pid, open=run.size(100_000, quick=1_000)))
-        return select(parse_records(output)[0], "100,000 open transactions", server_rss_mb=MEMORY)
+        figures = select(parse_records(output)[0], "100,000 open transactions", server_rss_mb=MEMORY)
+
+        output_of(run.program("txload"), *options(open=run.size(900_000, quick=1_000)))
+        node.kill()
+        return figures | {Figure("A million open transactions: restart after `kill -9`, until ready", "ms"): time_start_ms(node)}
 
 
 def measure(run: Run) -> None:
