@@ -106,9 +106,11 @@ def start_kafka_producers(run: Run, port: int) -> Callable[[int], None]:
     payload.write_text("x" * MESSAGE_BYTES)
     arguments = [
         *options(bootstrap_server=f"127.0.0.1:{port}", topic="load", payload_file=payload, throughput=-1, reporting_interval=3_600_000),
+        "--command-property", "acks=all", "compression.type=none",
+        # An idempotent producer can stall on a topic that is still being created, until its first batches expire.
+        "enable.idempotence=false",
         # A producer's buffer limits its batches in flight.
-        "--command-property", "acks=all", "compression.type=none", f"batch.size={KAFKA_BATCH_BYTES}",
-        f"buffer.memory={KAFKA_BATCH_BYTES * BATCHES_IN_FLIGHT // CONNECTIONS}",
+        f"batch.size={KAFKA_BATCH_BYTES}", f"buffer.memory={KAFKA_BATCH_BYTES * BATCHES_IN_FLIGHT // CONNECTIONS}",
     ]
 
     command = [*KAFKA_JAVA, "-Xmx512m", f"{BENCH}/kafka-server/Producers.java", str(CONNECTIONS)]
