@@ -90,7 +90,7 @@ def measure(system: str, arguments: argparse.Namespace) -> None:
             profile=programs.name,
             hardware=machine.describe_hardware(SCRATCH),
             software=machine.describe_software(),
-            rounds=arguments.rounds,
+            rounds=min(arguments.rounds, BENCHMARKS[system].rounds_max or arguments.rounds),
             seconds=arguments.seconds,
         )
         run = Run(programs, Path(work), Results(conditions), arguments.quick, dict(arguments.peer))

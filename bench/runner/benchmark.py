@@ -47,6 +47,8 @@ class Benchmark:
     # Installs further peers. It runs before the network is cut off.
     install: Callable[[], object] = lambda: None
     headline: Headline | None = None
+    # A benchmark that takes very long has fewer rounds than the others, and is published nevertheless.
+    rounds_max: int | None = None
 
 
 def is_steady(costs: Sequence[float]) -> bool:

@@ -84,6 +84,11 @@ def resident_mib(pid: int) -> float:
     return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
 
 
+def memory_mib(pid: int, kind: str) -> float:
+    """Returns a size in the status of a process, such as `RssAnon` or the peak `VmHWM`."""
+    return int(re.findall(rf"{kind}:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
+
+
 def add_interface() -> None:
     """Gives the benchmark's network namespace an address besides loopback, which some Java servers need."""
     for command in ("link add bench type veth peer name peer", "address add 10.9.0.1/24 dev bench", "link set bench up", "link set peer up"):

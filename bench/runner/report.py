@@ -37,7 +37,10 @@ def format_cell(row: Row, product: str) -> str:
         return ""
 
     values = row.values[product]
-    cell = f"{format_number(statistics.median(values))} ({format_number(min(values))} to {format_number(max(values))})"
+    cell = format_number(statistics.median(values))
+    if len(values) > 1:
+        cell += f" ({format_number(min(values))} to {format_number(max(values))})"
+
     ratio = advantage(row, product)
     if ratio is None:
         return cell

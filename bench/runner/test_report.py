@@ -4,6 +4,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from systems import BENCHMARKS
+from systems.soak import has_levelled_off
 
 from .benchmark import CPU, RATE, Run, is_steady
 from .chart import draw_chart
@@ -38,6 +39,23 @@ class ReportTest(unittest.TestCase):
     def test_a_cost_is_steady_after_three_similar_values(self):
         for costs, expected in [([50, 50], False), ([200, 52, 50, 54], True), ([70, 60, 52, 50], False)]:
             self.assertEqual(is_steady(costs), expected, costs)
+
+    def test_a_single_round_has_no_range(self):
+        table = Table("Calls", [DIWAN])
+        table.add(DIWAN, {CPU: 2})
+
+        self.assertEqual(format_table(table).splitlines()[2], "| CPU per operation, µs | 2.00 |")
+
+    def test_a_resource_levels_off_unless_it_still_grows_in_the_last_quarter(self):
+        cases = {
+            "a cache that fills": ([min(100 + 10 * minute, 400) for minute in range(60)], True),
+            "a log that is truncated": ([100 + 20 * (minute % 5) for minute in range(60)], True),
+            "growth within the allowance": ([minute / 5 for minute in range(60)], True),
+            "a leak": ([400 + 2 * minute for minute in range(60)], False),
+            "a leak under a sawtooth": ([100 + 20 * (minute % 5) + minute for minute in range(60)], False),
+        }
+        for name, (values, expected) in cases.items():
+            self.assertEqual(has_levelled_off(values, allowance=4), expected, name)
 
     def test_rounds_alternate_and_omit_the_warm_up(self):
         costs = iter([90, 60, 50, 50, 50, 41, 42, 43])

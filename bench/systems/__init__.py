@@ -4,6 +4,7 @@ from importlib import import_module
 
 from runner.benchmark import Benchmark
 
-NAMES = "rpc bindings raft log config registry mq mq-batches mq-tier isolation job tx saga guard trace metrics mesh db logins console node standby"
+NAMES = """rpc bindings raft log config registry mq mq-batches mq-tier isolation job tx saga guard trace metrics
+mesh db logins console node standby soak"""
 
 BENCHMARKS: dict[str, Benchmark] = {name: import_module(f"systems.{name.replace('-', '_')}").BENCHMARK for name in NAMES.split()}
