@@ -23,6 +23,15 @@ from .results import Conditions, Results
 
 SHIPPED_PROFILE = "dist"
 PACKAGES = ["diwan-cli", "diwan-bench", "diwan-bench-bindings", "diwan-load", "diwan-kv"]
+# The separate workspaces have no shipped profile, and their programs belong next to the others.
+SEPARATE_WORKSPACE = [f"--config=profile.{SHIPPED_PROFILE}.inherits='release'", f"--target-dir={TARGET}"]
+# The programs that are not binaries of PACKAGES, and the arguments with which Cargo builds them.
+OTHER_PROGRAMS = {
+    "examples/throughput": ["--package=diwan-service-saga", "--example=throughput"],
+    "diwan-bench-guard": ["--manifest-path=bench/guard/Cargo.toml", *SEPARATE_WORKSPACE],
+    "diwan-bench-spans": ["--manifest-path=bench/spans/Cargo.toml", "--bin=diwan-bench-spans", *SEPARATE_WORKSPACE],
+    "ingest": ["--manifest-path=bench/spans/Cargo.toml", "--bin=ingest", *SEPARATE_WORKSPACE],
+}
 PUBLISHED_ROUNDS_MIN = 5
 SECONDS_DEFAULT = 5
 IDLE_CORES_MAX = 0.1
@@ -68,9 +77,16 @@ def prepare(systems: list[str], arguments: argparse.Namespace) -> None:
     for benchmark in benchmarks:
         benchmark.install()
 
-    programs = {program for benchmark in benchmarks for program in benchmark.programs}
     if arguments.programs is None:
-        selection = [*(f"--package={package}" for package in PACKAGES), *(f"--bin={program}" for program in sorted(programs))]
+        build({program for benchmark in benchmarks for program in benchmark.programs})
+
+
+def build(programs: set[str]) -> None:
+    binaries = sorted(programs - OTHER_PROGRAMS.keys())
+    selections = [[*(f"--package={package}" for package in PACKAGES), *(f"--bin={binary}" for binary in binaries)]]
+    selections += [selection for program, selection in OTHER_PROGRAMS.items() if program in programs]
+
+    for selection in selections:
         subprocess.run(["cargo", "build", "--locked", "--profile", SHIPPED_PROFILE, *selection], cwd=ROOT, check=True)
 
 

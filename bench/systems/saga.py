@@ -1,23 +1,44 @@
 """The saga engine."""
 
+import statistics
 from functools import partial
 
-from runner.benchmark import CPU, RATE, Benchmark, Run
-from runner.processes import options, output_of, parse_records, select
-from runner.results import DIWAN, Figures
+from runner import INTEROP
+from runner.benchmark import CPU, RATE, Benchmark, Run, is_steady
+from runner.processes import in_case, options, output_of, parse_records, select
+from runner.results import DIWAN, Figures, WarmUp
 
-METHOD = """Sagas of three steps run in one process, with a log on disk and 1,024 sagas in flight. Their participants are in the same
-process and respond immediately."""
+METHOD = """Compared with the engine of Seata 2.6.0. A saga has three steps, whose participants are in the same process and respond
+immediately. Without a store, each engine runs on one thread, and Seata's JVM is first warmed up for 30 s. Diwan has 1,024 sagas in
+flight, and its durable sagas have a log on disk."""
+
+SEATA = "Seata"
+WITHOUT_STORE = in_case("Without a store", RATE)
 
 
-def measure_sagas(run: Run) -> Figures:
+def read_rates(*command: object) -> list[float]:
+    return [record["sagas_per_s"] for record in parse_records(output_of(*command))]
+
+
+def measure_diwan(run: Run) -> Figures:
+    figures = {WITHOUT_STORE: statistics.median(read_rates(run.program("examples/throughput"), run.seconds))}
+
     with run.scope():
         output = output_of(run.program("sagas"), *options(data=run.directory(), seconds=run.seconds, rounds=2))
-    return select(parse_records(output)[-1], "Durable", cpu_us=CPU, sagas_per_s=RATE)
+    return figures | select(parse_records(output)[-1], "Durable", cpu_us=CPU, sagas_per_s=RATE)
+
+
+def measure_seata(run: Run) -> Figures:
+    rates = read_rates(INTEROP / "seata/run.sh", "saga-bench", *options(warmup=run.size(30, quick=1), seconds=run.seconds))
+
+    # Each round starts a new JVM, so its three measurements show whether the warm-up was long enough.
+    costs_us = [round(1e6 / rate, 3) for rate in rates]
+    run.results.warm_ups.append(WarmUp(SEATA, costs_us, is_steady(costs_us)))
+    return {WITHOUT_STORE: statistics.median(rates)}
 
 
 def measure(run: Run) -> None:
-    run.compare("Sagas", {DIWAN: partial(measure_sagas, run)})
+    run.compare("Sagas", {DIWAN: partial(measure_diwan, run), SEATA: partial(measure_seata, run)})
 
 
-BENCHMARK = Benchmark(METHOD, measure, ["sagas"])
+BENCHMARK = Benchmark(METHOD, measure, ["sagas", "examples/throughput"], ["seata"])
