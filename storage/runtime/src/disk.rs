@@ -79,6 +79,8 @@ const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const RECORD_SYNC_AFTER: Duration = Duration::from_secs(1);
 /// Interval between reports of WAL statistics.
 const STATS_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of bytes per `STATS_INTERVAL` from which the log keeps its free files for reuse.
+const BUSY_BYTES_MIN: u64 = 4 << 20;
 
 impl DiskThread {
     /// Starts the disk thread. `notify` is called on that thread.
@@ -124,6 +126,9 @@ fn wait_for_job(
         return Ok(Some(job));
     }
 
+    wal.set_busy(false);
+    wal.maintain(0)?;
+
     // The record needs no sync of its own, which would delay the next job.
     wal.record_sync()?;
     Ok(jobs.recv().ok())
@@ -140,6 +145,7 @@ fn run_disk_thread(
 ) -> Result<(), diwan_storage_wal::Error> {
     let mut queue = WriteQueue::new(batch_bytes);
     let mut next_stats_at = Instant::now();
+    let mut recent_bytes = 0;
     let mut next_batch_at = Instant::now();
     let mut average_duration = Duration::ZERO;
 
@@ -188,8 +194,10 @@ fn run_disk_thread(
         // A batch that wrote nothing has no sync statistics. WAL statistics are sent periodically.
         let written = flushed.bytes;
         let is_stats_due = now >= next_stats_at;
+        recent_bytes += written;
         if is_stats_due {
             next_stats_at = now + STATS_INTERVAL;
+            wal.set_busy(std::mem::take(&mut recent_bytes) >= BUSY_BYTES_MIN);
         }
         let synced = (written > 0).then(|| SyncStats {
             sync_micros: u64::try_from((now - sync_started).as_micros()).unwrap_or(u64::MAX),

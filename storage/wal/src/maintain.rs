@@ -103,6 +103,12 @@ impl<D: Directory> Wal<D> {
         self.deletes_free_segments = true;
     }
 
+    /// Suspends or resumes [`Wal::delete_free_segments`]. A busy log would soon replace each deleted
+    /// file, and fill the new one with zeros first. The general space bound still applies.
+    pub fn set_busy(&mut self, is_busy: bool) {
+        self.is_busy = is_busy;
+    }
+
     fn segment_bytes(&self) -> u64 {
         self.files.options.segment_bytes.into()
     }
@@ -176,6 +182,7 @@ impl<D: Directory> Wal<D> {
 
     fn has_surplus(&self) -> bool {
         self.deletes_free_segments
+            && !self.is_busy
             && self.files.ready_count() + self.files.retired.len() > READY_FILES
     }
 

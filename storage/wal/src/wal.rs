@@ -114,6 +114,8 @@ pub struct Wal<D: Directory> {
     pub(crate) credit_bytes: u64,
     /// See [`Wal::delete_free_segments`].
     pub(crate) deletes_free_segments: bool,
+    /// See [`Wal::set_busy`].
+    pub(crate) is_busy: bool,
     pub(crate) counts: Stats,
 }
 
@@ -175,6 +177,7 @@ impl<D: Directory> Wal<D> {
             // `maintain` caps this at two passes over the log.
             credit_bytes: u64::MAX / 2,
             deletes_free_segments: false,
+            is_busy: false,
             counts: Stats::default(),
         };
 

@@ -218,6 +218,35 @@ fn a_log_that_deletes_free_segments_keeps_only_two_of_them() {
 }
 
 #[test]
+fn a_busy_log_reuses_its_free_segments_and_deletes_them_afterwards() {
+    let disk = SimDisk::new(1);
+    let (mut wal, _) = Wal::open(disk.clone(), LARGE_SEGMENTS).unwrap();
+    wal.delete_free_segments();
+    wal.set_busy(true);
+
+    // Like the queue, the log keeps one to two segments of entries.
+    let segment_bytes = u64::from(LARGE_SEGMENTS.segment_bytes);
+    let entries_per_segment = segment_bytes / DENSE_BYTES as u64;
+    let mut batch = Batch::new();
+    for index in 1..=40 * entries_per_segment {
+        batch.append(GroupId(0), index, &[entry_of_size(index, DENSE_BYTES)]);
+        if index % entries_per_segment == 0 && index > entries_per_segment {
+            batch.compact(GroupId(0), index - entries_per_segment, 1);
+        }
+        wal.write(&mut batch).unwrap();
+        finish_maintenance(&mut wal);
+    }
+    assert!(wal.stats().files_made < 10, "{:?}", wal.stats());
+
+    wal.set_busy(false);
+    finish_maintenance(&mut wal);
+    assert_eq!(
+        disk.used_bytes(),
+        (wal.stats().segments + 2) * segment_bytes
+    );
+}
+
+#[test]
 fn full_disk_rejects_entries_but_accepts_other_writes() {
     let options = LARGE_SEGMENTS;
     let disk = SimDisk::new(1);
