@@ -1,5 +1,7 @@
 //! Routes below `/meta`: the cluster's small key-value store.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
@@ -8,9 +10,13 @@ use diwan_wire_admin::ApiError;
 use diwan_wire_admin::node::{StoreError, StoreResult};
 use diwan_wire_admin::server::ApiRequest;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::{Admin, node_stopped_error};
 use crate::meta;
+
+/// A read waits until this node has caught up, which a node with a full disk never does.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn write_key(admin: Admin, call: ApiRequest) -> Result<Response, ApiError> {
     let command =
@@ -64,8 +70,10 @@ pub(super) async fn read_key(admin: Admin, call: ApiRequest) -> Result<Response,
         });
     });
 
-    let value = result
+    let lagging = "this node lags behind the leader; try again, or use another node";
+    let value = timeout(READ_TIMEOUT, result)
         .await
+        .map_err(|_| ApiError::unavailable(lagging))?
         .map_err(|_| node_stopped_error())?
         .map_err(ApiError::unavailable)?;
     let value = value.ok_or_else(|| ApiError::not_found(format!("{key} is not set")))?;
