@@ -26,6 +26,7 @@ mod generate;
 mod guard;
 mod guard_rules;
 mod job;
+mod job_executor;
 mod job_login;
 mod layers;
 mod limits;
