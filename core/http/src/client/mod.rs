@@ -185,14 +185,15 @@ impl Client {
             None => None,
         };
         if let (None, Some(limit)) = (&connection, limits.connect_timeout) {
-            let connected = timeout(limit, self.connect(origin)).await;
+            // Connecting is boxed, so that the future of a request on an open connection is small.
+            let connected = Box::pin(timeout(limit, self.connect(origin))).await;
             connection = Some(connected.map_err(|_| Error::ConnectTimeout(limit))??);
         }
 
         let exchange = async {
             let connection = match connection {
                 Some(connection) => connection,
-                None => self.connect(origin).await?,
+                None => Box::pin(self.connect(origin)).await?,
             };
             let (head, mut body) = connection.send(request).await?.into_parts();
             let bytes = body.read_to_end(limits.response_bytes_max).await?;
