@@ -12,5 +12,6 @@ mod settings;
 mod simulation;
 mod standalone;
 mod state;
+mod sweep;
 mod upstream_regressions;
 mod view;

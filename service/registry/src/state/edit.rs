@@ -103,6 +103,10 @@ pub(super) fn is_on_any_host(data: &str, ips: &BTreeSet<IpAddr>) -> bool {
 pub(super) struct Edits(BTreeMap<EditTarget, Edit>);
 
 impl Edits {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns an instance's data with its edit. An instance on an `offline` host is disabled.
     pub(super) fn apply(&self, data: String, offline: &BTreeSet<IpAddr>) -> String {
         let mut edit = self.find(&data).map(Cow::Borrowed);

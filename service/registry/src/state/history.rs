@@ -87,6 +87,11 @@ impl PushHistory {
         }
     }
 
+    /// Returns the services that have recorded pushes.
+    pub(super) fn services(&self) -> impl Iterator<Item = ServiceId> {
+        self.rings.keys().copied()
+    }
+
     /// Returns the recorded pushes of a service, oldest first.
     pub(super) fn pushes_of(&self, service: ServiceId) -> Vec<PushView> {
         let pushes = self.rings.get(&service).into_iter();

@@ -23,6 +23,7 @@ mod registry;
 mod routing;
 mod service;
 mod start;
+mod sweep;
 mod vanish;
 mod view;
 

@@ -60,6 +60,11 @@ impl OwnChanges {
         self.number
     }
 
+    /// Returns the service of each kept change.
+    pub(super) fn services(&self) -> impl Iterator<Item = ServiceId> {
+        self.changes.iter().map(|change| change.service)
+    }
+
     /// Returns all changes after `number`, or `None` if some of them have been discarded.
     pub(super) fn changes_after(&self, number: u64) -> Option<impl Iterator<Item = &OwnChange>> {
         let first = self.number - self.changes.len() as u64 + 1;

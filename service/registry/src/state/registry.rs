@@ -25,6 +25,7 @@ use super::own_changes::OwnChanges;
 use super::ref_time::RefTimeUnit;
 use super::service::{Service, ServiceId, Services, Subscriber};
 use super::start::StartupState;
+use super::sweep::SWEEP_THRESHOLD_MIN;
 use super::view::Counters;
 
 /// A scheduled check. It may be obsolete by the time it fires.
@@ -52,6 +53,8 @@ pub struct Registry {
     pub(super) config: Config,
     pub(super) names: HashMap<Arc<ServiceName>, ServiceId, FixedState>,
     pub(super) services: Services,
+    /// Number of services at which the unused ones are next removed.
+    pub(super) sweep_threshold: usize,
     /// Services by slot.
     pub(super) slots: Vec<Vec<ServiceId>>,
     cells: BTreeSet<Arc<str>>,
@@ -91,7 +94,7 @@ pub struct Registry {
     pub(super) counters: Counters,
     pub(super) history: PushHistory,
     /// Instances that changed since they were last journaled. `None` if journaling is off.
-    unwritten: Option<BTreeSet<(ServiceId, RegistId)>>,
+    pub(super) unwritten: Option<BTreeSet<(ServiceId, RegistId)>>,
 }
 
 impl Registry {
@@ -102,6 +105,7 @@ impl Registry {
             own_changes: OwnChanges::new(config.changes_max),
             config,
             services: Services::default(),
+            sweep_threshold: SWEEP_THRESHOLD_MIN,
             slots: vec![Vec::new(); SLOTS],
             cells: BTreeSet::new(),
             connections: BTreeMap::new(),
@@ -184,10 +188,14 @@ impl Registry {
         }
     }
 
-    /// Returns all instances of the service at index `index`, or `None` if there is no such
-    /// service. This lets a caller build a full snapshot one service at a time.
+    /// Returns all instances of the service at index `index`, or `None` after the last
+    /// index. This lets a caller build a full snapshot one service at a time.
     pub fn service_snapshot(&self, index: usize) -> Option<Vec<JournalChange>> {
         let service = self.services.id_at(index)?;
+        if !self.services.contains(service) {
+            return Some(Vec::new());
+        }
+
         let instances = self.services[service].visible_instances();
         Some(
             instances
@@ -401,9 +409,10 @@ impl Registry {
         self.services[service].remove_subscriber(connection, id.clone());
     }
 
-    /// Applies changed controls and fires the timers that are due.
+    /// Applies changed controls, removes unused services and fires the timers that are due.
     pub fn advance(&mut self, now: Now) {
         self.apply_pending_controls(now);
+        self.sweep_services_if_due();
 
         while let Some(Reverse((deadline, timer))) = self.timers.peek() {
             if *deadline > now.monotonic {

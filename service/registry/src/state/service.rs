@@ -300,27 +300,49 @@ impl Service {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ServiceId(pub(super) u32);
 
-/// All services, indexed by `ServiceId`.
+/// All services, indexed by `ServiceId`. The ID of a removed service is reused.
 #[derive(Debug, Default)]
-pub(super) struct Services(Vec<Service>);
+pub(super) struct Services {
+    entries: Vec<Option<Service>>,
+    free_ids: Vec<ServiceId>,
+}
 
 impl Services {
     pub(super) fn ids(&self) -> impl Iterator<Item = ServiceId> + use<> {
-        (0..u32::try_from(self.0.len()).unwrap_or(u32::MAX)).map(ServiceId)
+        let ids = (0..self.entries.len()).filter_map(|index| self.id_at(index));
+        Vec::from_iter(ids.filter(|id| self.contains(*id))).into_iter()
     }
 
-    pub(super) fn iter(&self) -> std::slice::Iter<'_, Service> {
-        self.0.iter()
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Service> + Clone {
+        self.entries.iter().flatten()
     }
 
+    /// Returns the ID at an index, even if its service has been removed.
     pub(super) fn id_at(&self, index: usize) -> Option<ServiceId> {
         let id = u32::try_from(index).ok()?;
-        (index < self.0.len()).then_some(ServiceId(id))
+        (index < self.entries.len()).then_some(ServiceId(id))
+    }
+
+    pub(super) fn contains(&self, id: ServiceId) -> bool {
+        self.entries[id.0 as usize].is_some()
     }
 
     pub(super) fn add(&mut self, service: Service) -> ServiceId {
-        self.0.push(service);
-        ServiceId(u32::try_from(self.0.len() - 1).unwrap_or(u32::MAX))
+        if let Some(id) = self.free_ids.pop() {
+            self.entries[id.0 as usize] = Some(service);
+            return id;
+        }
+
+        self.entries.push(Some(service));
+        ServiceId(u32::try_from(self.entries.len() - 1).unwrap_or(u32::MAX))
+    }
+
+    pub(super) fn remove(&mut self, id: ServiceId) -> Service {
+        let Some(service) = self.entries[id.0 as usize].take() else {
+            unreachable!("{id:?} has already been removed");
+        };
+        self.free_ids.push(id);
+        service
     }
 }
 
@@ -328,13 +350,19 @@ impl Index<ServiceId> for Services {
     type Output = Service;
 
     fn index(&self, id: ServiceId) -> &Service {
-        &self.0[id.0 as usize]
+        let Some(service) = &self.entries[id.0 as usize] else {
+            unreachable!("{id:?} was removed while it was referenced");
+        };
+        service
     }
 }
 
 impl IndexMut<ServiceId> for Services {
     fn index_mut(&mut self, id: ServiceId) -> &mut Service {
-        &mut self.0[id.0 as usize]
+        let Some(service) = &mut self.entries[id.0 as usize] else {
+            unreachable!("{id:?} was removed while it was referenced");
+        };
+        service
     }
 }
 
