@@ -12,7 +12,8 @@ from testkit import Node, eventually, free_ports, http_request
 from .node import time_start_ms
 
 METHOD = """Compared with ratchjob 0.3.1. One node has 5,000 jobs that are due every second, and sends their runs to an executor that
-does nothing. The delay is the time from a run's due time to its arrival."""
+does nothing. The delay is the time from a run's due time to its arrival. Diwan's intervals start when a job is created, which
+spreads the runs. ratchjob starts all runs on whole seconds, as Diwan does for cron expressions."""
 
 CASE = "5,000 runs per second"
 PATTERNS = {"# us of node CPU": CPU, "delay p50 # ms": Figure("delay, p50", "ms"), "p99 # ms": Figure("delay, p99", "ms"), "# MiB": MEMORY}
@@ -32,8 +33,8 @@ def load_new_node(run: Run, **more: object) -> str:
         return load_node(run, run.start_node(["job"]), **more)
 
 
-def measure_diwan(run: Run, jobs: int) -> Figures:
-    return parse_text(load_new_node(run, jobs=jobs, every_ms=1000), CASE, PATTERNS)
+def measure_diwan(run: Run, jobs: int, **schedule: object) -> Figures:
+    return parse_text(load_new_node(run, jobs=jobs, **schedule), CASE, PATTERNS)
 
 
 def measure_ratchjob(run: Run, jobs: int) -> Figures:
@@ -80,7 +81,12 @@ def measure_job_sizes(run: Run) -> Figures:
 
 def measure(run: Run) -> None:
     jobs = run.size(5_000, quick=200)
-    run.compare("Runs", {DIWAN: partial(measure_diwan, run, jobs), "ratchjob": partial(measure_ratchjob, run, jobs)})
+    products = {
+        DIWAN: partial(measure_diwan, run, jobs, every_ms=1000),
+        "With cron expressions": partial(measure_diwan, run, jobs, cron="* * * * * ?"),
+        "ratchjob": partial(measure_ratchjob, run, jobs),
+    }
+    run.compare("Runs", products)
     run.compare("Limits", {DIWAN: partial(measure_limits, run)})
     run.compare("Size of a job", {DIWAN: partial(measure_job_sizes, run)})
 

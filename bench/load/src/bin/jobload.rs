@@ -38,6 +38,9 @@ struct Arguments {
     jobs: u32,
     #[arg(long, default_value_t = 100)]
     every_ms: u32,
+    /// Schedule the jobs with this cron expression instead of an interval
+    #[arg(long)]
+    cron: Option<String>,
     #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// Create this many jobs that are due in the far future, and report memory usage
@@ -86,7 +89,10 @@ fn run_benchmark(arguments: &Arguments) -> Result<(), BoxError> {
     };
     let executor = Executor::start("load", Arc::new(scheduler_nodes))?;
     if !arguments.created {
-        let schedule = format!("{{\"every_ms\":{}}}", arguments.every_ms);
+        let schedule = match &arguments.cron {
+            Some(expression) => format!("{{\"cron\":{expression:?}}}"),
+            None => format!("{{\"every_ms\":{}}}", arguments.every_ms),
+        };
         create_jobs(arguments, arguments.jobs, &schedule)?;
     }
 
