@@ -32,7 +32,7 @@ unsafe impl GlobalAlloc for Counting {
 static ALLOCATOR: Counting = Counting;
 
 const CALLS: u64 = 2_000_000;
-const ROUNDS: usize = 7;
+const ROUNDS: usize = 3;
 
 /// Makes one guarded call without reading the clock. The simulated time advances by one microsecond
 /// per call.
