@@ -11,7 +11,7 @@ pub fn fuzz_log(data: &[u8]) {
     let entry = Bytes::copy_from_slice(data);
     let commands = Broker::decode(&entry);
     assert!(commands.len() <= data.len() / 8 + 1);
-    let is_small = |command: &&Command| !matches!(command, Command::Put(_));
+    let is_small = |command: &&Command| !matches!(command, Command::Put(_) | Command::Append(_));
     let small: Vec<Command> = commands.iter().filter(is_small).cloned().collect();
     assert_eq!(Broker::decode(&Broker::encode(&small)), small);
 

@@ -1,10 +1,10 @@
 //! Tests in which the wall clock is a year ahead for a while and is then corrected.
 
 use diwan_service_mq::state::{
-    Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Put, Receipt,
+    Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Receipt,
 };
 
-use crate::log::{TestLog, test_message};
+use crate::log::{TestLog, TestMessage, test_message};
 use crate::retention::run_expiry;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -19,7 +19,7 @@ fn set_clock(log: &mut TestLog, version: u32, offset_ms: u64) {
 }
 
 fn send_with_delivery_time(log: &mut TestLog, body: &str, due: DeliveryTime) {
-    log.put(Put {
+    log.put(TestMessage {
         due,
         ..test_message(body)
     });
@@ -128,7 +128,7 @@ fn timeouts_keep_their_length_across_jumps_and_the_upgrade() {
             let mut log = TestLog::at_version(version);
             set_clock(&mut log, version, HOUR_MS);
             send_with_delivery_time(&mut log, "popped", DeliveryTime::Now);
-            log.put(Put {
+            log.put(TestMessage {
                 is_half: true,
                 check_after_s: 60,
                 ..test_message("half")

@@ -1,8 +1,8 @@
 //! What remains after a topic or a consumer group is deleted.
 
-use diwan_service_mq::state::{Command, CommandResult, DeliveryTime, Put, Rejection, TopicConfig};
+use diwan_service_mq::state::{Command, CommandResult, DeliveryTime, Rejection, TopicConfig};
 
-use crate::log::{TestLog, test_message};
+use crate::log::{TestLog, TestMessage, test_message};
 use crate::retention::{commit_offset, committed_offset, run_expiry};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -10,11 +10,11 @@ const HOUR_MS: u64 = 3_600_000;
 #[test]
 fn waiting_messages_do_not_recreate_their_deleted_topic() {
     let mut log = TestLog::default();
-    log.put(Put {
+    log.put(TestMessage {
         due: DeliveryTime::After(1_000),
         ..test_message("delayed")
     });
-    let half = log.put(Put {
+    let half = log.put(TestMessage {
         is_half: true,
         ..test_message("half")
     });

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use diwan_service_mq::segment::Access;
 use diwan_service_mq::state::{
-    Broker, Command, CommandResult, Delivery, DeliveryTime, Event, IndexRecord, MessageContent,
-    MessageLocation, Name, NewMessage, Position, Put, Receipt, StoredLocation, StoredMessage,
-    Topic, TopicConfig, VERSION, checksum, retry_topic,
+    Broker, Command, CommandResult, DeduplicationKey, Delivery, DeliveryTime, EncodedMessages,
+    Event, IndexRecord, MessageLocation, Name, NewMessage, Position, Receipt, StoredLocation,
+    StoredMessage, Topic, TopicConfig, VERSION, checksum, retry_topic,
 };
 use diwan_storage_log::{Command as Entry, LogTime, StateMachine, WallTime};
 use diwan_storage_service_host::{Service as _, Signal, Signals, State};
+use diwan_wire_rocketmq::sys_flag;
 
 use crate::segments::TestSegmentStore;
 
@@ -131,8 +132,8 @@ impl TestLog {
         events
     }
 
-    pub fn put(&mut self, put: Put) -> StoredLocation {
-        match self.apply(Command::Put(Arc::new(put))) {
+    pub fn put(&mut self, put: TestMessage) -> StoredLocation {
+        match self.apply(put.command()) {
             CommandResult::Stored(stored) => stored,
             other => panic!("{other:?}"),
         }
@@ -202,9 +203,49 @@ impl TestLog {
     }
 }
 
+/// The owned form of a [`NewMessage`].
+#[derive(Clone)]
+pub struct TestMessage {
+    pub topic: Name,
+    pub queue: u32,
+    pub tag: u32,
+    pub id: u32,
+    pub keys: Vec<u32>,
+    pub due: DeliveryTime,
+    pub is_half: bool,
+    pub check_after_s: u32,
+    pub unique: Option<DeduplicationKey>,
+    pub body: String,
+}
+
+impl TestMessage {
+    pub fn command(&self) -> Command {
+        let mut messages = EncodedMessages::default();
+        messages.push(&NewMessage {
+            topic: &self.topic,
+            queue: self.queue,
+            tag: self.tag,
+            id: self.id,
+            keys: &self.keys,
+            due: self.due,
+            is_half: self.is_half,
+            check_after_s: self.check_after_s,
+            unique: self.unique,
+            flag: 0,
+            sys_flag: if self.is_half { sys_flag::PREPARED } else { 0 },
+            born_ms: 1,
+            born_host: ([127, 0, 0, 1], 9).into(),
+            reconsume_times: 0,
+            properties: "",
+            body: self.body.as_bytes(),
+        });
+        Command::Store(messages)
+    }
+}
+
 /// Returns a message for queue 0 of topic `t` whose unique ID is its body.
-pub fn test_message(body: &str) -> Put {
-    Put {
+pub fn test_message(body: &str) -> TestMessage {
+    TestMessage {
         topic: Name::from("t"),
         queue: 0,
         tag: checksum("tag"),
@@ -214,14 +255,6 @@ pub fn test_message(body: &str) -> Put {
         is_half: false,
         check_after_s: 0,
         unique: None,
-        content: MessageContent::New(NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_ms: 1,
-            born_host: ([127, 0, 0, 1], 9).into(),
-            reconsume_times: 0,
-            properties: String::new(),
-            body: body.to_owned().into(),
-        }),
+        body: body.to_owned(),
     }
 }

@@ -1,16 +1,14 @@
 //! Tests of storing messages: deduplication, delays, transactions and expiry.
 
-use std::sync::Arc;
-
 use diwan_service_mq::state::{
-    Command, CommandResult, DeduplicationKey, DeliveryTime, Event, Position, Put, Rejection,
+    Command, CommandResult, DeduplicationKey, DeliveryTime, Event, Position, Rejection,
     TopicConfig, WRITABLE, checksum,
 };
 
-use crate::log::{TestLog, test_message};
+use crate::log::{TestLog, TestMessage, test_message};
 
-fn half_message(body: &str) -> Put {
-    Put {
+fn half_message(body: &str) -> TestMessage {
+    TestMessage {
         is_half: true,
         ..test_message(body)
     }
@@ -26,7 +24,7 @@ fn timers_fire_on_time_after_a_period_without_a_leader() {
         DeliveryTime::At(due_ms + 3_600_000),
         DeliveryTime::After(1_000),
     ] {
-        log.put(Put {
+        log.put(TestMessage {
             due,
             ..test_message("timed")
         });
@@ -71,7 +69,7 @@ fn send_to_a_missing_or_read_only_topic_is_rejected() {
         ..TopicConfig::new("read-only", 1)
     }));
 
-    let put_to = |topic: &str, queue| Put {
+    let put_to = |topic: &str, queue| TestMessage {
         topic: topic.into(),
         queue,
         ..test_message("x")
@@ -84,7 +82,7 @@ fn send_to_a_missing_or_read_only_topic_is_rejected() {
             Rejection::NotWritable("read-only".into()),
         ),
     ] {
-        let result = log.apply(Command::Put(Arc::new(put)));
+        let result = log.apply(put.command());
         assert_eq!(result, CommandResult::Refused(rejection));
     }
 }
@@ -99,11 +97,11 @@ fn a_message_for_a_removed_write_queue_is_stored_from_version_4_on() {
         }));
 
         let queues = [1, 2].map(|queue| {
-            let put = Put {
+            let put = TestMessage {
                 queue,
                 ..test_message("x")
             };
-            match log.apply(Command::Put(Arc::new(put))) {
+            match log.apply(put.command()) {
                 CommandResult::Stored(stored) => Some(stored.queue),
                 CommandResult::Refused(Rejection::NoQueue { .. }) => None,
                 other => panic!("{other:?}"),
@@ -120,7 +118,7 @@ fn duplicate_send_returns_the_original_position() {
         id: [7; 16],
         body_crc: 1,
     };
-    let put = |body: &str, unique| Put {
+    let put = |body: &str, unique| TestMessage {
         unique: Some(unique),
         ..test_message(body)
     };
@@ -161,7 +159,7 @@ fn delayed_message_is_never_early_and_can_be_recalled() {
         ("past", DeliveryTime::At(1)),
         ("never", DeliveryTime::At(253_402_300_799_000)),
     ] {
-        log.put(Put {
+        log.put(TestMessage {
             due,
             ..test_message(body)
         });
@@ -330,7 +328,7 @@ fn unread_messages_are_kept_for_the_retention_time_and_then_counted() {
 
     let mut log = TestLog::default();
     log.put(test_message("at once"));
-    log.put(Put {
+    log.put(TestMessage {
         due: DeliveryTime::After(100 * HOUR_MS),
         ..test_message("late")
     });
@@ -360,7 +358,7 @@ fn unread_messages_are_kept_for_the_retention_time_and_then_counted() {
 #[test]
 fn rolled_back_message_can_be_sent_again() {
     let mut log = TestLog::default();
-    let half = Put {
+    let half = TestMessage {
         is_half: true,
         unique: Some(DeduplicationKey::default()),
         ..test_message("order")
@@ -382,7 +380,7 @@ fn rolled_back_message_can_be_sent_again() {
 #[test]
 fn first_transaction_check_waits_for_the_requested_delay() {
     let mut log = TestLog::default();
-    let half = log.put(Put {
+    let half = log.put(TestMessage {
         is_half: true,
         check_after_s: 600,
         ..test_message("slow")

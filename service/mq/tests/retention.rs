@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use diwan_service_mq::state::{
-    Broker, Command, CommandResult, Position, Put, RetentionRule, SendBack, TopicConfig,
+    Broker, Command, CommandResult, Position, RetentionRule, SendBack, TopicConfig,
 };
 use diwan_storage_service_host::Service as _;
 
-use crate::log::{TestLog, test_message};
+use crate::log::{TestLog, TestMessage, test_message};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -110,14 +110,12 @@ fn expiry_deletes_a_large_backlog_in_bounded_batches() {
 
 fn assert_large_backlog_expires_in_batches(mut log: TestLog, batches: usize) {
     for queue in [0, 1] {
-        let put = Command::Put(
-            Put {
-                queue,
-                keys: vec![7],
-                ..test_message("x")
-            }
-            .into(),
-        );
+        let put = TestMessage {
+            queue,
+            keys: vec![7],
+            ..test_message("x")
+        }
+        .command();
         log.apply_all(&vec![put; 30_000]);
     }
 
@@ -146,7 +144,7 @@ fn a_group_starts_at_the_first_message_of_an_added_queue() {
     commit_offset(&mut log, "offline", 0, 0);
     log.apply(Command::NewGroup("unrelated".into()));
     log.apply(Command::Topic(TopicConfig::new("t", 3)));
-    log.put(Put {
+    log.put(TestMessage {
         queue: 2,
         ..test_message("added")
     });
@@ -188,7 +186,7 @@ fn version_3_is_not_affected_by_the_commands_of_version_4() {
     let snapshot_after = |commands: [Command; 3]| {
         let mut log = TestLog::at_version(3);
         log.put(test_message("queued"));
-        log.put(Put {
+        log.put(TestMessage {
             is_half: true,
             ..test_message("half")
         });

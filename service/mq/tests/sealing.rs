@@ -6,12 +6,12 @@ use std::fs;
 
 use diwan_service_mq::segment::{Access, SegmentError};
 use diwan_service_mq::state::{
-    Command, CommandResult, DeliveryTime, Pop, Position, Put, Rejection, Segment, SendBack,
-    TopicConfig, checksum,
+    Command, CommandResult, DeliveryTime, Pop, Position, Rejection, Segment, SendBack, TopicConfig,
+    checksum,
 };
 use diwan_sim_cluster::Random;
 
-use crate::log::{TestLog, test_message};
+use crate::log::{TestLog, TestMessage, test_message};
 use crate::retention::{dead_letter_command, drop_queue};
 use crate::segments::TierFault;
 
@@ -57,9 +57,7 @@ fn sealed_backlog_is_popped_in_order_and_redelivered_after_a_timeout() {
     // Seal three segments of 300 messages. The first message is in flight during the seal.
     let all_bodies: Vec<String> = (0..900).map(|number| number.to_string()).collect();
     for bodies in all_bodies.chunks(300) {
-        let puts = bodies
-            .iter()
-            .map(|body| Command::Put(test_message(body).into()));
+        let puts = bodies.iter().map(|body| test_message(body).command());
         log.apply_all(&puts.collect::<Vec<_>>());
         if bodies[0] == "0" {
             assert_eq!(
@@ -257,7 +255,7 @@ impl SealingSimulation {
         let queue = self.random.below(2) as u32;
         let body = format!("{number}:{}", "x".repeat(self.random.below(9_000) as usize));
         let is_half = self.random.chance(1, 4);
-        let stored = self.log.put(Put {
+        let stored = self.log.put(TestMessage {
             queue,
             is_half,
             keys: vec![1 + number as u32 % 3],

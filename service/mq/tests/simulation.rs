@@ -4,18 +4,18 @@
 //! each message must stay deliverable until it is acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use diwan_service_mq::state::{
     Broker, CheckSchedule, Command, CommandResult, DeduplicationKey, DeliveryTime, GroupConfig,
-    IndexRecord, Pop, Position, Postpone, Put, Receipt, RecordLoad, RecordLookup, Release,
-    TieredObject, TopicConfig, VERSION,
+    IndexRecord, Pop, Position, Postpone, Receipt, RecordLoad, RecordLookup, Release,
+    StoredMessage, TieredObject, TopicConfig, VERSION,
 };
 use diwan_sim_cluster::service::{Script, run_simulation};
 use diwan_sim_cluster::{BoxError, Random};
 use diwan_storage_log::LogTime;
+use diwan_wire_rocketmq::sys_flag;
 
-use crate::log::test_message;
+use crate::log::{TestMessage, test_message};
 
 const QUEUES: u32 = 3;
 const POP_GROUPS: [&str; 2] = ["any order", "in order"];
@@ -169,7 +169,7 @@ impl QueueScript {
         };
         self.not_before_ms
             .insert(number, self.now_ms + after_ms + hurry_ms);
-        Command::Put(Arc::new(Put {
+        TestMessage {
             queue: random.below(QUEUES.into()) as u32,
             id: number,
             unique: (!self.ignores_unique_ids).then_some(unique),
@@ -179,7 +179,8 @@ impl QueueScript {
             },
             is_half: random.chance(1, 4) && self.step < LAST_DECISION_STEP,
             ..test_message(&number.to_string())
-        }))
+        }
+        .command()
     }
 
     /// Returns a command that pops a few messages for a random group.
@@ -275,10 +276,6 @@ impl QueueScript {
             None => Ok(()),
         }
     }
-}
-
-fn message_number(put: &Put) -> u32 {
-    put.id
 }
 
 impl Script for QueueScript {
@@ -382,11 +379,14 @@ impl Script for QueueScript {
 
     fn on_response(&mut self, command: &Command, result: CommandResult) {
         match (command, result) {
-            (Command::Put(put), CommandResult::Stored(stored)) if put.is_half => {
-                self.halves.push((message_number(put), stored.place));
-            }
-            (Command::Put(put), CommandResult::Stored(_)) => {
-                self.acknowledged_sends.insert(message_number(put));
+            (Command::Store(messages), CommandResult::Stored(stored)) => {
+                let message = StoredMessage::read(&messages.as_bytes().to_vec().into(), 0).unwrap();
+                let number = std::str::from_utf8(&message.body).unwrap().parse().unwrap();
+                if message.sys_flag == sys_flag::PREPARED {
+                    self.halves.push((number, stored.place));
+                } else {
+                    self.acknowledged_sends.insert(number);
+                }
             }
             (Command::Pop(pop), CommandResult::Popped(deliveries)) => {
                 let group = POP_GROUPS

@@ -1,11 +1,9 @@
 //! The number and the size of the requests with which consumers read an object.
 
-use std::sync::Arc;
-
 use diwan_service_mq::segment::{Access, SegmentError};
-use diwan_service_mq::state::{Command, Put, Segment};
+use diwan_service_mq::state::Segment;
 
-use crate::log::{TestLog, test_message};
+use crate::log::{TestLog, TestMessage, test_message};
 
 const BODY_BYTES: usize = 2 << 10;
 const MESSAGE_COUNT: u64 = 12_000;
@@ -19,15 +17,11 @@ fn numbered_body(number: u64) -> String {
 fn tiered_log(queues: u64) -> (TestLog, Segment) {
     let mut log = TestLog::default();
     for first in (0..MESSAGE_COUNT).step_by(500) {
-        let puts = (first..first + 500).map(|number| Put {
+        let puts = (first..first + 500).map(|number| TestMessage {
             queue: (number % queues) as u32,
             ..test_message(&numbered_body(number))
         });
-        log.apply_all(
-            &puts
-                .map(|put| Command::Put(Arc::new(put)))
-                .collect::<Vec<_>>(),
-        );
+        log.apply_all(&puts.map(|put| put.command()).collect::<Vec<_>>());
     }
 
     let local = log.seal_and_write();

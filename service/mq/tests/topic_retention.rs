@@ -1,8 +1,8 @@
 //! Retention times of single topics, and of messages that enter their queue late.
 
-use diwan_service_mq::state::{Command, DeliveryTime, Put, RETENTION_ATTRIBUTE, TopicConfig};
+use diwan_service_mq::state::{Command, DeliveryTime, RETENTION_ATTRIBUTE, TopicConfig};
 
-use crate::log::{TestLog, test_message};
+use crate::log::{TestLog, TestMessage, test_message};
 use crate::retention::{commit_offset, run_expiry, run_expiry_with_limit};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -17,7 +17,7 @@ fn log_with_topics(is_sealed: bool) -> TestLog {
             attributes: [(RETENTION_ATTRIBUTE.to_owned(), name.to_owned())].into(),
             ..TopicConfig::new(name, 1)
         }));
-        log.put(Put {
+        log.put(TestMessage {
             topic: name.into(),
             keys: vec![7],
             ..test_message("x")
@@ -96,7 +96,7 @@ fn full_disk_shortens_retention_but_keeps_unconsumed_messages() {
 fn the_retention_of_a_consumed_delayed_message_starts_at_its_delivery() {
     for is_sealed in [false, true] {
         let mut log = TestLog::default();
-        log.put(Put {
+        log.put(TestMessage {
             due: DeliveryTime::After(100 * HOUR_MS),
             ..test_message("late")
         });
@@ -121,7 +121,7 @@ fn the_state_does_not_grow_with_each_second_of_retained_delayed_messages() {
     let mut log = TestLog::default();
     let mut snapshot_bytes_after = |seconds: u64| {
         for _ in 0..seconds {
-            log.put(Put {
+            log.put(TestMessage {
                 due: DeliveryTime::After(500),
                 ..test_message("x")
             });

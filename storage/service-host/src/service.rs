@@ -41,6 +41,13 @@ pub trait Service: Sized + Send + 'static {
         0
     }
 
+    /// Returns the number of responses that [`Service::decode_answers`] yields for a command.
+    /// Override this if one command stands for several.
+    fn response_count(command: &Self::Command) -> usize {
+        let _ = command;
+        1
+    }
+
     /// Encodes a batch of commands as one log entry.
     fn encode(commands: &[Self::Command]) -> Bytes;
     /// Decodes the commands of a log entry.

@@ -189,11 +189,14 @@ async fn distribute_outcome<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Pr
     let mut commands = batch.commands.into_iter();
 
     for (waiter, count) in batch.waiters {
+        let response_counts = commands.as_slice()[..count].iter().map(S::response_count);
+        let response_count: usize = response_counts.sum();
+
         let own_commands = commands.by_ref().take(count);
         let outcome = match &mut responses {
-            Ok(responses) if responses.len() >= count => {
+            Ok(responses) if responses.len() >= response_count => {
                 own_commands.for_each(drop);
-                Ok(responses.by_ref().take(count).collect())
+                Ok(responses.by_ref().take(response_count).collect())
             }
             Ok(responses) => {
                 responses.for_each(drop);

@@ -268,7 +268,8 @@ pub fn split_batch(bytes: &[u8]) -> Result<Vec<BatchedMessage<'_>>, BatchError> 
         let properties = cursor.read_u16()?;
         let properties = cursor.read_str(properties)?;
 
-        cost += MESSAGE_COST + PROPERTY_COST * properties.matches('\u{1}').count();
+        cost +=
+            MESSAGE_COST + PROPERTY_COST * memchr::memchr_iter(1, properties.as_bytes()).count();
         diwan_wire_limits::check_estimate(bytes, cost)?;
         messages.push((flag, body, properties));
     }
@@ -286,16 +287,35 @@ pub struct OffsetId {
     pub offset: i64,
 }
 
+impl OffsetId {
+    /// Returns the comma-separated IDs of messages on one host. The ID of `None` is empty.
+    pub fn join(host: SocketAddr, offsets: impl ExactSizeIterator<Item = Option<i64>>) -> String {
+        let mut host_bytes = Vec::new();
+        write_host(host, &mut host_bytes);
+        let host_digits: Vec<u8> = host_bytes.into_iter().flat_map(hex_digits).collect();
+
+        let mut ids = Vec::with_capacity(offsets.len() * (host_digits.len() + 17));
+        for offset in offsets {
+            if let Some(offset) = offset {
+                ids.extend_from_slice(&host_digits);
+                ids.extend_from_slice(offset.to_be_bytes().map(hex_digits).as_flattened());
+            }
+            ids.push(b',');
+        }
+        ids.pop();
+
+        // All bytes are ASCII.
+        String::from_utf8(ids).unwrap_or_default()
+    }
+}
+
+fn hex_digits(byte: u8) -> [u8; 2] {
+    [byte >> 4, byte & 0xF].map(|digit| b"0123456789ABCDEF"[usize::from(digit)])
+}
+
 impl fmt::Display for OffsetId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut bytes = Vec::with_capacity(28);
-        write_host(self.host, &mut bytes);
-        bytes.extend(self.offset.to_be_bytes());
-        let mut digits = [0; 56];
-        let digits = &mut digits[..2 * bytes.len()];
-        hex::encode_to_slice(bytes, digits).map_err(|_| fmt::Error)?;
-        digits.make_ascii_uppercase();
-        f.write_str(std::str::from_utf8(digits).map_err(|_| fmt::Error)?)
+        f.write_str(&Self::join(self.host, std::iter::once(Some(self.offset))))
     }
 }
 

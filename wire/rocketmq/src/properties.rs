@@ -52,6 +52,13 @@ impl Properties {
         Self::from_pairs(split_pairs(text), text.len() + 1)
     }
 
+    /// Like [`Self::read`], but reuses the memory of these properties.
+    pub fn replace(&mut self, text: &str) {
+        self.text.clear();
+        self.ends.clear();
+        split_pairs(text).for_each(|(name, value)| self.push(name, value));
+    }
+
     fn from_pairs<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, bytes: usize) -> Self {
         let mut properties = Self {
             text: String::with_capacity(bytes),
@@ -77,11 +84,13 @@ impl Properties {
     }
 
     /// Returns the value of a property.
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
         let (name_end, end) = self.ends[self.position(name)?];
         Some(&self.text[name_end + 1..end])
     }
 
+    #[inline]
     fn position(&self, name: &str) -> Option<usize> {
         let mut start = 0;
         self.ends.iter().position(|(name_end, end)| {
@@ -136,12 +145,27 @@ impl Properties {
     pub fn write(&self) -> String {
         self.text.clone()
     }
+
+    /// Like [`Self::write`], but without a copy.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
 }
 
 fn split_pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let pairs = text.split(VALUE_SEPARATOR);
+    let mut rest = text;
+    let pairs = std::iter::from_fn(move || {
+        let pair;
+        (pair, rest) = split_at_first(rest, VALUE_SEPARATOR).unwrap_or((rest, ""));
+        (!pair.is_empty() || !rest.is_empty()).then_some(pair)
+    });
     pairs.filter_map(|pair| {
-        pair.split_once(NAME_SEPARATOR)
-            .filter(|(name, _)| !name.is_empty())
+        split_at_first(pair, NAME_SEPARATOR).filter(|(name, _)| !name.is_empty())
     })
+}
+
+/// Like `str::split_once`, which is several times slower on such short strings.
+fn split_at_first(text: &str, separator: char) -> Option<(&str, &str)> {
+    let index = memchr::memchr(separator as u8, text.as_bytes())?;
+    Some((&text[..index], &text[index + 1..]))
 }

@@ -10,26 +10,39 @@ use diwan_storage_service_host::{Batch, Batcher, SubmitError};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-use super::produce::CommandSubmitter;
+use super::produce::MessageSubmitter;
 use super::{ChangeError, MessageLog, SUBMIT_TIMEOUT, fail_on_rejection};
-use crate::state::{Broker, Command, CommandResult};
+use crate::state::{Broker, Command, CommandResult, EncodedMessages};
 
-type ResultSender = oneshot::Sender<Result<Vec<CommandResult>, SubmitError>>;
+/// A request that waits for the results of its messages.
+struct Waiter {
+    results: oneshot::Sender<Result<Vec<CommandResult>, SubmitError>>,
+    message_count: usize,
+}
 
 /// The pending commands of all connections of one worker thread.
 pub(super) struct CommandBatcher {
     messages: MessageLog,
-    batcher: RefCell<Batcher<Broker, ResultSender>>,
+    batcher: RefCell<Batcher<Broker, Waiter>>,
 }
 
-impl CommandSubmitter for Rc<CommandBatcher> {
-    async fn submit_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
-        let (waiter, responses) = oneshot::channel();
+impl MessageSubmitter for Rc<CommandBatcher> {
+    async fn submit_messages(
+        &self,
+        messages: EncodedMessages,
+    ) -> Result<Vec<CommandResult>, ChangeError> {
+        let (results, responses) = oneshot::channel();
+        let waiter = Waiter {
+            results,
+            message_count: messages.count(),
+        };
         if self.batcher.borrow().is_empty() {
             // This task runs after those that are ready now, which may add more commands.
             spawn_local(self.clone().flush());
         }
-        self.batcher.borrow_mut().push(commands, waiter);
+        self.batcher
+            .borrow_mut()
+            .push([Command::Store(messages)], waiter);
         let stopped = || SubmitError::Unknown("the worker thread has stopped".into());
         fail_on_rejection(responses.await.unwrap_or_else(|_| Err(stopped())))
     }
@@ -49,14 +62,14 @@ impl CommandBatcher {
         }
     }
 
-    async fn submit_batch(self: Rc<Self>, batch: Batch<Broker, ResultSender>) {
+    async fn submit_batch(self: Rc<Self>, batch: Batch<Broker, Waiter>) {
         let host = &self.messages.0.host;
         let responses = host.submit_all_once(batch.commands, SUBMIT_TIMEOUT).await;
         let mut responses = responses.map(Vec::into_iter);
-        for (waiter, count) in batch.waiters {
+        for (waiter, _) in batch.waiters {
             // The client may have disconnected.
-            let _ = waiter.send(match &mut responses {
-                Ok(responses) => Ok(responses.by_ref().take(count).collect()),
+            let _ = waiter.results.send(match &mut responses {
+                Ok(responses) => Ok(responses.by_ref().take(waiter.message_count).collect()),
                 Err(error) => Err(error.clone()),
             });
         }

@@ -8,7 +8,6 @@ use tracing::Level;
 
 use super::ChangeError;
 use super::deliver::DeliveredMessage;
-use super::message::ProducedMessage;
 use super::produce::SendResult;
 use crate::state::{Command, Name, Receipt};
 
@@ -16,16 +15,9 @@ fn message_id(properties: &Properties) -> &str {
     properties.get(key::UNIQUE_ID).unwrap_or_default()
 }
 
-/// Returns the IDs for [`log_stored`]. Unless debug logging is on, it returns no IDs.
-pub(super) fn logged_ids(messages: &[ProducedMessage]) -> Vec<String> {
-    if !tracing::enabled!(Level::DEBUG) {
-        return Vec::new();
-    }
-
-    let ids = messages
-        .iter()
-        .map(|message| message_id(&message.properties));
-    ids.map(str::to_owned).collect()
+/// Returns a message's ID for [`log_stored`], or `None` unless debug logging is on.
+pub(super) fn logged_id(properties: &Properties) -> Option<String> {
+    tracing::enabled!(Level::DEBUG).then(|| message_id(properties).to_owned())
 }
 
 pub(super) fn log_stored(

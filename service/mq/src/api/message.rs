@@ -18,7 +18,7 @@ pub(super) const REGION: &str = "DefaultRegion";
 
 /// A message received from a producer and not yet stored.
 #[derive(Clone, Debug)]
-pub(super) struct ProducedMessage {
+pub(super) struct ProducedMessage<Body = Bytes> {
     pub(super) topic: Name,
     /// Target queue, or `None` to let the broker choose.
     pub(super) queue: Option<u32>,
@@ -28,7 +28,7 @@ pub(super) struct ProducedMessage {
     pub(super) born_host: SocketAddr,
     pub(super) reconsume_times: u32,
     pub(super) properties: Properties,
-    pub(super) body: Bytes,
+    pub(super) body: Body,
     pub(super) due: DeliveryTime,
     pub(super) is_half: bool,
 }

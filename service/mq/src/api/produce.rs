@@ -1,23 +1,16 @@
 //! Storing producers' messages in the log.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_storage_service_host::{EarlyResult, SubmitError};
-use diwan_wire_rocketmq::{Properties, key};
 use tokio::time::Instant;
 
-use super::batch::MessageBatch;
+use super::batch::{ANY_QUEUE, MessageBatch};
 use super::message::ProducedMessage;
 use super::{ChangeError, MessageLog, SUBMIT_TIMEOUT, debug_log, fail_on_rejection, route};
 use crate::state::{
-    Command, CommandResult, DeliveryTime, MessageContent, Name, NewMessage, Put, QUEUES_MAX,
-    Rejection, StoredLocation, checksum, key_checksum,
+    Command, CommandResult, EncodedMessages, Name, QUEUES_MAX, Rejection, StoredLocation,
 };
-
-/// Maximum number of indexed keys per message. A trace message has the ID and the keys of every
-/// message that it describes.
-const KEYS_MAX: usize = 2_048;
 
 /// The settings of a topic that determine where and how a message is stored.
 #[derive(Clone, Copy)]
@@ -44,15 +37,21 @@ impl SendResult {
     }
 }
 
-/// A way to submit commands to the log, either directly or through a worker's batcher.
-pub(super) trait CommandSubmitter {
-    /// Submits commands that are stored consecutively in the log, and returns their results.
-    async fn submit_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError>;
+/// A way to submit messages to the log, either directly or through a worker's batcher.
+pub(super) trait MessageSubmitter {
+    /// Submits messages that are stored consecutively in the log, and returns the result of each.
+    async fn submit_messages(
+        &self,
+        messages: EncodedMessages,
+    ) -> Result<Vec<CommandResult>, ChangeError>;
 }
 
-impl CommandSubmitter for MessageLog {
-    async fn submit_all(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ChangeError> {
-        self.submit_all(commands).await
+impl MessageSubmitter for MessageLog {
+    async fn submit_messages(
+        &self,
+        messages: EncodedMessages,
+    ) -> Result<Vec<CommandResult>, ChangeError> {
+        self.submit_all(vec![Command::Store(messages)]).await
     }
 }
 
@@ -64,7 +63,7 @@ impl MessageLog {
     ///
     /// The message was not stored, or the outcome is unknown.
     pub(super) async fn send(&self, message: ProducedMessage) -> Result<SendResult, ChangeError> {
-        let results = self.send_batch(message.into()).await?;
+        let results = self.send_batch((&message).into()).await?;
         let unknown = || SubmitError::Unknown("the log returned no result for the message".into());
         Ok(results.into_iter().next().ok_or_else(unknown)?)
     }
@@ -88,20 +87,19 @@ impl MessageLog {
     /// The batch was not stored, or the outcome is unknown.
     pub(super) async fn send_batch_through(
         &self,
-        batch: MessageBatch,
-        log: &impl CommandSubmitter,
+        mut batch: MessageBatch,
+        log: &impl MessageSubmitter,
     ) -> Result<Vec<SendResult>, ChangeError> {
         let started = Instant::now();
-        let topic = batch.topic().clone();
-        let messages = batch.into_messages();
-        let count = messages.len();
-        let bytes = messages.iter().map(|message| message.body.len()).sum();
-        let logged_ids = debug_log::logged_ids(&messages);
+        let topic = batch.topic.clone();
+        let count = batch.messages.count();
+        let bytes = batch.body_bytes;
+        let logged_ids = std::mem::take(&mut batch.logged_ids);
 
         let result = if self.is_majority_low_on_disk() {
             Err(Rejection::DiskFull.into())
         } else {
-            self.store_messages(&topic, messages, log).await
+            self.store_messages(batch, log).await
         };
         debug_log::log_stored(&topic, &logged_ids, &result);
 
@@ -138,76 +136,71 @@ impl MessageLog {
     /// before the topic was shrunk or recreated.
     async fn redirect_to_open_queues(
         &self,
-        name: &Name,
-        messages: &mut [ProducedMessage],
+        batch: &mut MessageBatch,
     ) -> Result<TopicWriteSettings, Rejection> {
         // The producer's route may instead be newer than this node's state.
         self.catch_up().await;
-        let destination = self.write_settings(name)?;
+        let destination = self.write_settings(&batch.topic)?;
         if destination.write_queues == 0 {
-            return Err(Rejection::NotWritable(name.clone()));
+            return Err(Rejection::NotWritable(batch.topic.clone()));
+        }
+        if let Some(queue) = batch.queue_max.filter(|queue| *queue >= QUEUES_MAX) {
+            return Err(Rejection::NoQueue {
+                topic: batch.topic.clone(),
+                queue,
+                queues: destination.write_queues,
+            });
         }
 
-        for queue in messages
-            .iter_mut()
-            .filter_map(|message| message.queue.as_mut())
-        {
-            if *queue >= QUEUES_MAX {
-                return Err(Rejection::NoQueue {
-                    topic: name.clone(),
-                    queue: *queue,
-                    queues: destination.write_queues,
-                });
-            } else if *queue >= destination.open_queues {
-                *queue %= destination.write_queues;
+        batch.messages.map_queues(|queue| {
+            if (destination.open_queues..QUEUES_MAX).contains(&queue) {
+                queue % destination.write_queues
+            } else {
+                queue
             }
-        }
+        });
         Ok(destination)
     }
 
     async fn store_messages(
         &self,
-        name: &Name,
-        mut messages: Vec<ProducedMessage>,
-        log: &impl CommandSubmitter,
+        mut batch: MessageBatch,
+        log: &impl MessageSubmitter,
     ) -> Result<Vec<SendResult>, ChangeError> {
-        self.ensure_topic(name, route::AUTO_QUEUES).await?;
-        let mut destination = self.write_settings(name)?;
-        let is_outside = |message: &ProducedMessage| message.queue >= Some(destination.open_queues);
-        if destination.write_queues == 0 || messages.iter().any(is_outside) {
-            destination = Box::pin(self.redirect_to_open_queues(name, &mut messages)).await?;
+        self.ensure_topic(&batch.topic, route::AUTO_QUEUES).await?;
+        let mut destination = self.write_settings(&batch.topic)?;
+        if destination.write_queues == 0 || batch.queue_max >= Some(destination.open_queues) {
+            destination = Box::pin(self.redirect_to_open_queues(&mut batch)).await?;
         }
 
-        let is_plain =
-            |message: &ProducedMessage| !message.is_half && message.due == DeliveryTime::Now;
-        let is_early = destination.is_async && messages.iter().all(is_plain);
-
         // Requests that name no queue are spread by the ID of their first message.
-        let first_id = messages
-            .first()
-            .map_or(0, |message| id_checksum(&message.properties));
-        let default_queue = first_id % destination.write_queues.max(1);
-        let puts = messages
-            .into_iter()
-            .map(|message| to_put(message, default_queue));
-        self.store_entry(puts.collect(), is_early, log).await
+        if batch.has_any_queue {
+            let default_queue = batch.first_id % destination.write_queues;
+            let assign = |queue| {
+                if queue == ANY_QUEUE {
+                    default_queue
+                } else {
+                    queue
+                }
+            };
+            batch.messages.map_queues(assign);
+        }
+
+        let is_early = destination.is_async && batch.is_immediate;
+        self.store_entry(batch.messages, is_early, log).await
     }
 
     /// Stores messages as one log entry. With `is_early`, returns as soon as the leader has
     /// accepted the entry.
     async fn store_entry(
         &self,
-        puts: Vec<Put>,
+        messages: EncodedMessages,
         is_early: bool,
-        log: &impl CommandSubmitter,
+        log: &impl MessageSubmitter,
     ) -> Result<Vec<SendResult>, ChangeError> {
-        let queues: Vec<u32> = puts.iter().map(|put| put.queue).collect();
-        let commands: Vec<_> = puts
-            .into_iter()
-            .map(|put| Command::Put(Arc::new(put)))
-            .collect();
-
         let results = if is_early {
+            let queues: Vec<u32> = messages.queues().collect();
+            let commands = vec![Command::Store(messages)];
             match self.0.host.submit_early(commands, SUBMIT_TIMEOUT).await {
                 // The entry is not committed yet, so the messages have no offsets. A task awaits
                 // the outcome.
@@ -223,7 +216,7 @@ impl MessageLog {
                 Err(error) => fail_on_rejection(Err(error))?,
             }
         } else {
-            log.submit_all(commands).await?
+            log.submit_messages(messages).await?
         };
 
         let results = results.into_iter().map(|result| match result {
@@ -251,49 +244,4 @@ impl MessageLog {
             tracing::warn!(%why, count, "acknowledged messages of a topic with durability async may have been lost");
         }
     }
-}
-
-/// Builds the command that stores a message. `default_queue` applies if it names no queue.
-pub(super) fn to_put(message: ProducedMessage, default_queue: u32) -> Put {
-    let ProducedMessage {
-        topic, properties, ..
-    } = message;
-    let immunity = properties.get(key::CHECK_IMMUNITY_SEC);
-
-    Put {
-        queue: message.queue.unwrap_or(default_queue),
-        tag: checksum(properties.get(key::TAGS).unwrap_or_default()),
-        id: id_checksum(&properties),
-        keys: indexed_keys(&properties)
-            .map(|key| key_checksum(&topic, key))
-            .collect(),
-        due: message.due,
-        is_half: message.is_half,
-        check_after_s: immunity
-            .and_then(|seconds| seconds.parse().ok())
-            .unwrap_or(0),
-        // A repeated ID does not prove a retry, because applications also send one message object
-        // several times. The host never resubmits a command that may have been applied.
-        unique: None,
-        content: MessageContent::New(NewMessage {
-            flag: message.flag,
-            sys_flag: message.sys_flag,
-            born_ms: message.born_ms,
-            born_host: message.born_host,
-            reconsume_times: message.reconsume_times,
-            properties: properties.write(),
-            body: message.body,
-        }),
-        topic,
-    }
-}
-
-fn id_checksum(properties: &Properties) -> u32 {
-    checksum(properties.get(key::UNIQUE_ID).unwrap_or_default())
-}
-
-/// Returns the keys of a message that are indexed.
-pub(super) fn indexed_keys(properties: &Properties) -> impl Iterator<Item = &str> {
-    let keys = properties.get(key::KEYS).unwrap_or_default();
-    keys.split(' ').filter(|key| !key.is_empty()).take(KEYS_MAX)
 }

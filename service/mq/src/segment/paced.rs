@@ -1,40 +1,151 @@
-//! Writes a large file in synced parts. One sync of a whole segment would fill the disk's queue, and
-//! the syncs of all logs on that disk would wait behind it.
+//! Writes a large file without delaying the syncs of the logs on the same disk.
+//!
+//! The file bypasses the page cache, because allocating its pages takes more CPU time than the
+//! write. It is synced in parts, because the sync of a log also flushes everything else that the
+//! device has cached.
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::time::Instant;
 
-/// Number of written bytes after which the file is synced.
-const PART_BYTES: usize = 2 << 20;
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+
+/// Size of one write.
+const PART_BYTES: usize = 256 << 10;
+/// Alignment of the memory, the offset and the size that direct I/O needs.
+const ALIGNMENT: usize = 4 << 10;
+/// Number of bytes after which the file is synced with [`Pace::Fast`].
+const UNSYNCED_BYTES_MAX: usize = 2 << 20;
+
+/// The share of the disk that a writer takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// Syncs each part, and then leaves the disk alone for as long as that took.
+    Gentle,
+    /// Does not pause, so that it keeps up with the log.
+    Fast,
+}
 
 pub(super) struct PacedFileWriter {
     file: File,
-    unsynced: usize,
+    pace: Pace,
+    is_direct: bool,
+    /// Padding up to `start`, and then the bytes of the current part. It is never reallocated.
+    buffer: Vec<u8>,
+    start: usize,
+    unsynced_bytes: usize,
 }
 
 impl PacedFileWriter {
-    pub(super) fn new(file: File) -> Self {
-        Self { file, unsynced: 0 }
+    /// `file` must be empty.
+    pub(super) fn new(file: File, pace: Pace) -> Self {
+        let mut buffer = Vec::<u8>::with_capacity(ALIGNMENT + PART_BYTES);
+        let start = buffer.as_ptr().align_offset(ALIGNMENT);
+        buffer.resize(start, 0);
+
+        let mut writer = Self {
+            file,
+            pace,
+            is_direct: false,
+            buffer,
+            start,
+            unsynced_bytes: 0,
+        };
+        // Some file systems have no direct I/O.
+        let _ = writer.set_direct(true);
+        writer
     }
 
-    /// Makes the whole file durable.
-    pub(super) fn finish(self) -> io::Result<()> {
+    /// Writes the rest, and makes the whole file durable.
+    pub(super) fn finish(mut self) -> io::Result<()> {
+        // The size of the last part is not aligned.
+        self.set_direct(false)?;
+        self.write_part()?;
         self.file.sync_all()
+    }
+
+    fn set_direct(&mut self, is_direct: bool) -> io::Result<()> {
+        let mut flags = fcntl_getfl(&self.file)?;
+        flags.set(OFlags::DIRECT, is_direct);
+        fcntl_setfl(&self.file, flags)?;
+
+        self.is_direct = is_direct;
+        Ok(())
+    }
+
+    fn write_part(&mut self) -> io::Result<()> {
+        let started = Instant::now();
+        let mut position = self.start;
+        while position < self.buffer.len() {
+            match self.file.write(&self.buffer[position..]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(bytes) => position += bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                // The file system has larger blocks, or a full disk cut a write short.
+                Err(error) if self.is_direct && error.kind() == io::ErrorKind::InvalidInput => {
+                    self.set_direct(false)?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+
+        self.unsynced_bytes += self.buffer.len() - self.start;
+        self.buffer.truncate(self.start);
+        if self.pace == Pace::Gentle || self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+
+        if self.pace == Pace::Gentle {
+            std::thread::sleep(started.elapsed());
+        }
+        Ok(())
     }
 }
 
 impl Write for PacedFileWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.unsynced >= PART_BYTES {
-            self.file.sync_data()?;
-            self.unsynced = 0;
+        let end = self.start + PART_BYTES;
+        if self.buffer.len() == end {
+            self.write_part()?;
         }
-        let written = self.file.write(bytes)?;
-        self.unsynced += written;
-        Ok(written)
+
+        let count = bytes.len().min(end - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..count]);
+        Ok(count)
     }
 
+    /// Does nothing, because only [`PacedFileWriter::finish`] may write an incomplete part.
     fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test")]
+
+    use super::*;
+
+    #[test]
+    fn the_file_has_exactly_the_written_bytes_with_and_without_direct_io() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("segment");
+
+        for (is_direct, pace) in [(true, Pace::Fast), (false, Pace::Gentle)] {
+            for size in [0, 1, ALIGNMENT, PART_BYTES, 9 * PART_BYTES + 7] {
+                let content: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
+                let mut writer = PacedFileWriter::new(File::create(&path).unwrap(), pace);
+                if !is_direct {
+                    writer.set_direct(false).unwrap();
+                }
+
+                for chunk in content.chunks(100_003) {
+                    writer.write_all(chunk).unwrap();
+                }
+                writer.finish().unwrap();
+                assert!(std::fs::read(&path).unwrap() == content, "{size} bytes");
+            }
+        }
     }
 }

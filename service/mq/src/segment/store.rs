@@ -5,17 +5,18 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufWriter};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::cache::FifoCache;
 use super::error::{ErrorCounts, SegmentError};
 use super::file::{Access, ChunkCache, FileSource, SegmentFile};
 use super::format::NONE;
-use super::paced::PacedFileWriter;
+use super::paced::{Pace, PacedFileWriter};
 use super::tier::Tier;
 use super::write::{LogEntry, RetainedSelection, SegmentWriter};
 use crate::state::{
@@ -25,6 +26,8 @@ use crate::state::{
 const FILE_CACHE_BYTES: usize = 8 << 20;
 /// The minimum size that an open file is accounted with. It limits the number of file descriptors.
 const FILE_BYTES_MIN: usize = FILE_CACHE_BYTES / 64;
+/// A file that follows the previous one sooner than this is part of a backlog.
+const BACKLOG_GAP: Duration = Duration::from_secs(1);
 const TIERED_PREFIX: &str = ".tiered-";
 pub(super) const EXTENSION: &str = ".seg";
 
@@ -38,6 +41,8 @@ pub struct SegmentStore {
     /// put the old file into the cache, where it would keep its disk space.
     rename_lock: RwLock<()>,
     errors: ErrorCounts,
+    /// The time at which the last file was finished.
+    last_written: Mutex<Option<Instant>>,
 }
 
 fn cache_key(segment: &Segment) -> (u64, u64) {
@@ -61,6 +66,7 @@ impl SegmentStore {
             chunks: Arc::default(),
             rename_lock: RwLock::default(),
             errors: ErrorCounts::default(),
+            last_written: Mutex::default(),
         }
     }
 
@@ -187,22 +193,24 @@ impl SegmentStore {
     fn create_durably(
         &self,
         temporary: &str,
-        write: impl FnOnce(BufWriter<PacedFileWriter>) -> io::Result<BufWriter<PacedFileWriter>>,
+        write: impl FnOnce(PacedFileWriter) -> io::Result<PacedFileWriter>,
         install: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
         diwan_core_directories::create_durably(&self.directory)?;
 
+        let pace = match *self.last_written.lock() {
+            Some(time) if time.elapsed() < BACKLOG_GAP => Pace::Fast,
+            _ => Pace::Gentle,
+        };
+
         let path = self.directory.join(temporary);
         let created = File::create(&path)
-            .and_then(|file| {
-                write(BufWriter::with_capacity(
-                    1 << 20,
-                    PacedFileWriter::new(file),
-                ))
-            })
-            .and_then(|file| file.into_inner()?.finish())
+            .and_then(|file| write(PacedFileWriter::new(file, pace)))
+            .and_then(PacedFileWriter::finish)
             .and_then(|()| install(&path))
             .and_then(|()| File::open(&self.directory)?.sync_all());
+        *self.last_written.lock() = Some(Instant::now());
+
         // After a failure, the file must not keep space on a disk that may be full.
         created.and(ignore_missing(fs::remove_file(path)))
     }

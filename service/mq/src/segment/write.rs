@@ -1,7 +1,7 @@
 //! Writes a segment file.
 
+use std::cell::Cell;
 use std::io::{self, Write};
-use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -33,13 +33,16 @@ pub(super) struct RetainedSelection<'a> {
     records: Vec<IndexRecord>,
     /// The position of every record of the segment, with its new row or `NONE` if it is deleted.
     rows: Vec<(Position, u32)>,
+    /// The index in `rows` after the message that was last found.
+    next_index: Cell<usize>,
 }
 
 impl<'a> RetainedSelection<'a> {
     pub(super) fn new(all_runs: &[RunRecords], retained: &'a RetainedMessages) -> Self {
         let mut runs = Vec::new();
-        let mut records = Vec::new();
-        let mut rows = Vec::new();
+        let count = all_runs.iter().map(|run| run.records.len()).sum();
+        let mut records = Vec::with_capacity(count);
+        let mut rows = Vec::with_capacity(count);
         for run in all_runs {
             let end = run.start + run.records.len() as u64;
             let first = retained.queues.get(&(run.topic.clone(), run.queue));
@@ -67,14 +70,22 @@ impl<'a> RetainedSelection<'a> {
             runs,
             records,
             rows,
+            next_index: Cell::new(0),
         }
     }
 
     /// Returns `None` if a message is not kept, and otherwise its row in the offset index or `NONE`.
     pub(super) fn row_if_kept(&self, position: Position) -> Option<u32> {
-        let index = self
-            .rows
-            .binary_search_by_key(&position, |(position, _)| *position);
+        // Messages are usually requested in the order of their positions, which saves the search.
+        let next = self.next_index.get();
+        let index = match self.rows.get(next) {
+            Some((next_position, _)) if *next_position == position => Ok(next),
+            _ => self
+                .rows
+                .binary_search_by_key(&position, |(position, _)| *position),
+        };
+        self.next_index.set(index.map_or(next, |index| index + 1));
+
         match index.ok().map(|index| self.rows[index].1) {
             Some(row) if row != NONE => Some(row),
             None if self.retained.has_late => Some(NONE),
@@ -126,6 +137,16 @@ impl<W: Write> ChecksummedOutput<W> {
     }
 }
 
+/// A message that waits to be grouped with the others of its queue.
+struct WindowMessage {
+    /// Row of its record in the offset index, or `NONE`.
+    record: u32,
+    /// Index in [`SegmentWriter::placements`].
+    placement: u32,
+    /// Byte offset in [`SegmentWriter::window_bytes`].
+    start: u32,
+}
+
 /// Builds a file from the messages of a segment.
 pub(super) struct SegmentWriter<'a, W> {
     out: ChecksummedOutput<W>,
@@ -133,8 +154,8 @@ pub(super) struct SegmentWriter<'a, W> {
     directory: Directory,
     placements: Vec<Placement>,
     keys: Vec<KeyRow>,
-    /// The messages that are not in a block yet, and the bytes of each in `window_bytes`.
-    window: Vec<(Placement, Range<usize>)>,
+    /// The messages that are not in a block yet.
+    window: Vec<WindowMessage>,
     window_bytes: Vec<u8>,
 }
 
@@ -185,23 +206,28 @@ impl<'a, W: Write> SegmentWriter<'a, W> {
         if self.window_bytes.len() + part.len() > WINDOW_BYTES {
             self.write_window()?;
         }
-        let start = self.window_bytes.len();
+        self.window.push(WindowMessage {
+            record,
+            placement: self.placements.len() as u32,
+            start: self.window_bytes.len() as u32,
+        });
+        self.placements.push(placement);
         self.window_bytes.extend_from_slice(part);
-        self.window.push((placement, start..start + part.len()));
         Ok(())
     }
 
     fn write_window(&mut self) -> io::Result<()> {
-        self.window.sort_by_key(|(placement, _)| placement.record);
-        let mut block = Vec::new();
+        self.window.sort_by_key(|message| message.record);
+        let mut block = Vec::with_capacity(2 * BLOCK_BYTES);
         let count = self.window.len();
-        for (index, (placement, bytes)) in self.window.drain(..).enumerate() {
-            self.placements.push(Placement {
-                block: self.directory.blocks.len() as u32,
-                offset_in_block: block.len() as u32,
-                ..placement
-            });
-            block.extend_from_slice(&self.window_bytes[bytes]);
+
+        for (index, message) in self.window.drain(..).enumerate() {
+            let placement = &mut self.placements[message.placement as usize];
+            placement.block = self.directory.blocks.len() as u32;
+            placement.offset_in_block = block.len() as u32;
+
+            let rest = &self.window_bytes[message.start as usize..];
+            block.extend_from_slice(&rest[..placement.bytes as usize]);
             if block.len() >= BLOCK_BYTES || index + 1 == count {
                 self.directory.blocks.push(self.out.write_chunk(&block)?);
                 block.clear();

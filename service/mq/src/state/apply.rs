@@ -27,11 +27,14 @@ impl Broker {
     ) -> CommandResult {
         match command {
             // Sending.
-            Command::Put(put) => {
-                let put = Arc::unwrap_or_clone(put);
-                self.store_message(self.head.index, now_ms, put, output)
-                    .map_or_else(CommandResult::Refused, CommandResult::Stored)
+            Command::Put(put) => self
+                .store_message(self.head.index, now_ms, *put, output)
+                .map_or_else(CommandResult::Refused, CommandResult::Stored),
+            Command::Append(append) => {
+                CommandResult::Appended(self.append_messages(&append, now_ms, output))
             }
+            // Decoding an entry never yields this command.
+            Command::Store(_) => CommandResult::Done,
             Command::End {
                 place: position,
                 commit,

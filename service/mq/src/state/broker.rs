@@ -379,6 +379,13 @@ impl Service for Broker {
         command.payload_bytes()
     }
 
+    fn response_count(command: &Command) -> usize {
+        match command {
+            Command::Store(messages) => messages.count(),
+            _ => 1,
+        }
+    }
+
     fn encode(commands: &[Command]) -> Bytes {
         entry::encode_commands(commands).into()
     }

@@ -1,14 +1,12 @@
 //! Commands of the broker state machine, and their results, rejections and events.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::group::GroupConfig;
+use super::new_messages::EncodedMessages;
 use super::position::{Name, Position};
 use super::queue::IndexRecord;
 use super::retention::RetentionRule;
@@ -22,9 +20,16 @@ const RECORD_JSON_BYTES: usize = 72;
 /// A change to the broker state, replicated through the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// Stores a message. It has a binary encoding in the log instead of JSON.
+    /// Stores messages, each of which has a result. They have a binary encoding in the log instead
+    /// of JSON, and are decoded as `Append` or `Put`.
     #[serde(skip)]
-    Put(Arc<Put>),
+    Store(EncodedMessages),
+    /// The decoded form of consecutive messages that enter the queues of one topic immediately.
+    #[serde(skip)]
+    Append(Append),
+    /// The decoded form of any other message.
+    #[serde(skip)]
+    Put(Box<Put>),
     /// Creates a topic or replaces its configuration.
     Topic(TopicConfig),
     /// Like `Topic`, but only if the topic has the first configuration, or does not exist if that is
@@ -205,7 +210,7 @@ pub enum Command {
     },
 }
 
-/// A message to store, or the index data of a message decoded from the log.
+/// The index data of a message that was decoded from the log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Put {
     pub topic: Name,
@@ -223,7 +228,33 @@ pub struct Put {
     pub check_after_s: u32,
     /// Deduplication key, or `None` if the message is not deduplicated.
     pub unique: Option<DeduplicationKey>,
-    pub content: MessageContent,
+    /// Byte offset of the message in its log entry.
+    pub entry_offset: usize,
+    /// Size of the message in the log, in bytes.
+    pub bytes: u32,
+    /// Checksum of a half message's producer group, or 0 if it has none.
+    pub producer_group: u32,
+}
+
+/// The index data of consecutive messages of a log entry. They have the same topic, and none is
+/// delayed, transactional or deduplicated.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Append {
+    pub(super) topic: Name,
+    pub(super) messages: Vec<AppendedMessage>,
+    /// The key checksums of all messages, in their order.
+    pub(super) keys: Vec<u32>,
+}
+
+/// The index data of one message of an [`Append`]. The fields are those of [`Put`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct AppendedMessage {
+    pub(super) queue: u32,
+    pub(super) tag: u32,
+    pub(super) id: u32,
+    pub(super) key_count: usize,
+    pub(super) entry_offset: usize,
+    pub(super) bytes: u32,
 }
 
 /// The time at which a message becomes available to consumers.
@@ -246,40 +277,6 @@ pub struct DeduplicationKey {
     /// A checksum of the body, the properties and the producer. A message with the same ID and a
     /// different checksum is a new message.
     pub body_crc: u32,
-}
-
-/// A message's content, or its location once it is in the log.
-#[derive(Clone, Debug, PartialEq)]
-pub enum MessageContent {
-    /// Content that has not been written to the log yet.
-    New(NewMessage),
-    /// The message is in the log.
-    Stored {
-        /// Byte offset of the message in its log entry.
-        at: usize,
-        /// Size of the message in the log, in bytes.
-        bytes: u32,
-        /// Checksum of a half message's producer group, or 0 if it has none.
-        producer_group: u32,
-    },
-}
-
-/// Content of a message received from a producer.
-#[derive(Clone, Debug, PartialEq)]
-pub struct NewMessage {
-    /// Application-defined flag.
-    pub flag: i32,
-    /// RocketMQ system flags. See [`diwan_wire_rocketmq::sys_flag`].
-    pub sys_flag: i32,
-    /// Time at which the producer sent the message, in milliseconds since the Unix epoch.
-    pub born_ms: u64,
-    /// Address of the producer.
-    pub born_host: SocketAddr,
-    /// Number of earlier consumption attempts, as reported by the sender.
-    pub reconsume_times: u32,
-    /// Properties, encoded as one string.
-    pub properties: String,
-    pub body: Bytes,
 }
 
 /// A request to retry a message later or to make it a dead letter.
@@ -421,6 +418,9 @@ pub enum CommandResult {
     Refused(Rejection),
     /// The message was stored, either now or by an earlier attempt.
     Stored(StoredLocation),
+    /// The result of each message of an [`Append`]. They are encoded as separate results.
+    #[serde(skip)]
+    Appended(Vec<CommandResult>),
     /// The requested queues that the consumer has locked.
     Locked(Vec<(Name, u32)>),
     /// The messages assigned to the consumer.
@@ -532,7 +532,7 @@ impl Command {
     /// commands, which are small.
     pub(crate) fn payload_bytes(&self) -> usize {
         match self {
-            Self::Put(put) => put.encoded_bytes(),
+            Self::Store(messages) => messages.as_bytes().len(),
             Self::Load(load) => load.records.len() * RECORD_JSON_BYTES,
             _ => 0,
         }

@@ -7,26 +7,25 @@
 //! A message is `u8 version, u8 flags, u16 topic bytes, u32 queue, u32 tag, u32 id, u64 due ms, u64
 //! born ms, u32 flag, u32 sys flag, u32 reconsumed, u16 keys, u16 property bytes, 16 born host, u32
 //! born port, u32 body bytes, 16 unique id, u32 body checksum, u32 seconds before the first check`,
-//! then the keys, topic, properties and body.
+//! then the keys, topic, properties and body. `new_messages` writes it.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
+use std::net::{Ipv6Addr, SocketAddr};
 
 use bytes::Bytes;
 use diwan_wire_rocketmq::{Properties, key};
 
-use super::command::{Command, DeduplicationKey, DeliveryTime, MessageContent, NewMessage, Put};
+use super::command::{Append, AppendedMessage, Command, DeduplicationKey, DeliveryTime, Put};
 use super::position::{ALIGNMENT, Name, checksum};
 
 const KIND_JSON: u8 = 0;
-const KIND_MESSAGE: u8 = 1;
-const PART_HEADER_BYTES: usize = 8;
-const MESSAGE_FORMAT_VERSION: u8 = 1;
+pub(super) const KIND_MESSAGE: u8 = 1;
+pub(super) const PART_HEADER_BYTES: usize = 8;
+pub(super) const MESSAGE_FORMAT_VERSION: u8 = 1;
 const MESSAGE_HEADER_BYTES: usize = 96;
-const FLAG_HALF: u8 = 1;
-const FLAG_UNIQUE: u8 = 2;
+pub(super) const FLAG_HALF: u8 = 1;
+pub(super) const FLAG_UNIQUE: u8 = 2;
 /// Flag for a delivery time that is a delay relative to the store time.
-const FLAG_RELATIVE_DELAY: u8 = 4;
+pub(super) const FLAG_RELATIVE_DELAY: u8 = 4;
 
 /// A message read from the log. Its body shares the entry's memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +54,7 @@ pub struct StoredMessage {
 }
 
 /// Returns the size of a message's part, including its header and padding.
-fn size_in_log(message: &[u8]) -> u32 {
+pub(super) fn size_in_log(message: &[u8]) -> u32 {
     (PART_HEADER_BYTES + message.len()).next_multiple_of(ALIGNMENT) as u32
 }
 
@@ -74,8 +73,18 @@ pub(crate) fn part_at(entry: &[u8], at: usize) -> Option<&[u8]> {
 
 /// Returns the byte offset and the part of each message in an entry.
 pub(crate) fn message_parts(entry: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let next = |at: &usize| Some(at + size_in_log(read_part(entry, *at)?.1) as usize);
-    std::iter::successors(Some(0), next).filter_map(|at| Some((at, part_at(entry, at)?)))
+    parts(entry).filter_map(|(at, ..)| Some((at, part_at(entry, at)?)))
+}
+
+/// Returns the byte offset, the kind and the content of each part of an entry.
+pub(super) fn parts(entry: &[u8]) -> impl Iterator<Item = (usize, u8, &[u8])> {
+    let mut next = 0;
+    std::iter::from_fn(move || {
+        let at = next;
+        let (kind, content) = read_part(entry, at)?;
+        next += size_in_log(content) as usize;
+        Some((at, kind, content))
+    })
 }
 
 /// Returns the checksums of the unique ID and the keys of the message in a part.
@@ -91,95 +100,87 @@ pub(super) fn encode_commands(commands: &[Command]) -> Vec<u8> {
     let bytes = commands.iter().map(Command::payload_bytes).sum::<usize>();
     let mut out = Vec::with_capacity(bytes + 128 * commands.len());
     for command in commands {
-        let start = out.len();
-        out.extend([0; PART_HEADER_BYTES]);
-
-        out[start] = match command {
-            Command::Put(put) => {
-                write_put(put, &mut out);
-                KIND_MESSAGE
-            }
-            other => {
+        match command {
+            Command::Store(messages) => out.extend_from_slice(messages.as_bytes()),
+            other => write_part(KIND_JSON, &mut out, |out| {
                 // Writing to a `Vec` cannot fail, and these commands are always serialisable.
-                let _ = serde_json::to_writer(&mut out, other);
-                KIND_JSON
-            }
-        };
-
-        let part_bytes = (out.len() - start - PART_HEADER_BYTES) as u32;
-        out[start + 4..start + 8].copy_from_slice(&part_bytes.to_le_bytes());
-        out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
+                let _ = serde_json::to_writer(out, other);
+            }),
+        }
     }
 
     out
 }
 
+pub(super) fn write_part(kind: u8, out: &mut Vec<u8>, write_content: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    out.extend_from_slice(&[kind, 0, 0, 0, 0, 0, 0, 0]);
+    write_content(out);
+
+    let content_bytes = (out.len() - start - PART_HEADER_BYTES) as u32;
+    out[start + 4..start + 8].copy_from_slice(&content_bytes.to_le_bytes());
+    out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
+}
+
 /// Decodes the commands in an entry. Every replica treats an undecodable command as a tick.
 pub(super) fn decode_commands(entry: &[u8]) -> Vec<Command> {
     let mut commands = Vec::new();
-    let mut at = 0;
-    while let Some((kind, part)) = read_part(entry, at) {
-        commands.push(match kind {
-            KIND_MESSAGE => read_put(part, at).unwrap_or(Command::Tick),
-            _ => serde_json::from_slice(part).unwrap_or(Command::Tick),
-        });
-        at = (at + PART_HEADER_BYTES + part.len()).next_multiple_of(ALIGNMENT);
+    for (at, kind, part) in parts(entry) {
+        if kind != KIND_MESSAGE {
+            commands.push(serde_json::from_slice(part).unwrap_or(Command::Tick));
+        } else if add_to_append(&mut commands, part, at).is_none() {
+            commands.push(read_put(part, at).unwrap_or(Command::Tick));
+        }
     }
     commands
 }
 
-fn read_part(entry: &[u8], at: usize) -> Option<(u8, &[u8])> {
+/// Adds a message to the [`Append`] at the end of `commands`, or to a new one. Returns `None` if
+/// the message is invalid, delayed, transactional or deduplicated.
+fn add_to_append(commands: &mut Vec<Command>, part: &[u8], at: usize) -> Option<()> {
+    let layout = message_layout(part)?;
+    if part[1] & (FLAG_HALF | FLAG_UNIQUE) != 0 || read_delivery_time(part) != DeliveryTime::Now {
+        return None;
+    }
+
+    let topic = &part[layout.topic..layout.properties];
+    let keys = part[MESSAGE_HEADER_BYTES..layout.topic].chunks_exact(4);
+    let message = AppendedMessage {
+        queue: u32_at(part, 4),
+        tag: u32_at(part, 8),
+        id: u32_at(part, 12),
+        key_count: keys.len(),
+        entry_offset: at,
+        bytes: size_in_log(part),
+    };
+
+    let keys = keys.map(|key| u32_at(key, 0));
+    match commands.last_mut() {
+        Some(Command::Append(append)) if append.topic.as_bytes() == topic => {
+            append.messages.push(message);
+            append.keys.extend(keys);
+        }
+        _ => commands.push(Command::Append(Append {
+            topic: std::str::from_utf8(topic).ok()?.into(),
+            messages: vec![message],
+            keys: keys.collect(),
+        })),
+    }
+    Some(())
+}
+
+/// Decodes each message of an entry as a `Put`, as releases up to 0.3 do.
+#[cfg(test)]
+pub(super) fn decode_puts(entry: &[u8]) -> Vec<Command> {
+    let puts = parts(entry).filter_map(|(at, _, part)| read_put(part, at));
+    puts.collect()
+}
+
+pub(super) fn read_part(entry: &[u8], at: usize) -> Option<(u8, &[u8])> {
     let head = entry.get(at..at.checked_add(PART_HEADER_BYTES)?)?;
     let bytes = u32_at(head, 4) as usize;
     let part = entry.get(at + PART_HEADER_BYTES..)?.get(..bytes)?;
     Some((head[0], part))
-}
-
-/// Appends a new message in the log's format: a fixed header, then the key checksums, the topic,
-/// the properties and the body. A message that is already stored writes nothing.
-fn write_put(put: &Put, out: &mut Vec<u8>) {
-    let MessageContent::New(message) = &put.content else {
-        return;
-    };
-
-    let (mut flags, due_ms) = match put.due {
-        DeliveryTime::Now => (0, 0),
-        DeliveryTime::At(ms) => (0, ms),
-        DeliveryTime::After(ms) => (FLAG_RELATIVE_DELAY, ms),
-    };
-    flags |= if put.is_half { FLAG_HALF } else { 0 };
-    flags |= if put.unique.is_some() { FLAG_UNIQUE } else { 0 };
-
-    out.extend([MESSAGE_FORMAT_VERSION, flags]);
-    out.extend((put.topic.len() as u16).to_le_bytes());
-    out.extend(put.queue.to_le_bytes());
-    out.extend(put.tag.to_le_bytes());
-    out.extend(put.id.to_le_bytes());
-    out.extend(due_ms.to_le_bytes());
-    out.extend(message.born_ms.to_le_bytes());
-    out.extend(message.flag.to_le_bytes());
-    out.extend(message.sys_flag.to_le_bytes());
-    out.extend(message.reconsume_times.to_le_bytes());
-    out.extend((put.keys.len() as u16).to_le_bytes());
-    out.extend((message.properties.len() as u16).to_le_bytes());
-
-    let ip = match message.born_host.ip() {
-        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
-        IpAddr::V6(ip) => ip,
-    };
-    out.extend(ip.octets());
-    out.extend(u32::from(message.born_host.port()).to_le_bytes());
-    out.extend((message.body.len() as u32).to_le_bytes());
-
-    let unique = put.unique.unwrap_or_default();
-    out.extend(unique.id);
-    out.extend(unique.body_crc.to_le_bytes());
-    out.extend(put.check_after_s.to_le_bytes());
-
-    out.extend(put.keys.iter().flat_map(|key| key.to_le_bytes()));
-    out.extend(put.topic.as_bytes());
-    out.extend(message.properties.as_bytes());
-    out.extend_from_slice(&message.body);
 }
 
 /// Byte offsets of the variable-length fields in an encoded message.
@@ -223,7 +224,7 @@ fn read_put(part: &[u8], at: usize) -> Option<Command> {
         body_crc: u32_at(part, 88),
     };
 
-    Some(Command::Put(Arc::new(Put {
+    Some(Command::Put(Box::new(Put {
         topic: std::str::from_utf8(&part[layout.topic..layout.properties])
             .ok()?
             .into(),
@@ -235,11 +236,9 @@ fn read_put(part: &[u8], at: usize) -> Option<Command> {
         check_after_s: u32_at(part, 92),
         is_half: part[1] & FLAG_HALF != 0,
         unique: (part[1] & FLAG_UNIQUE != 0).then_some(unique),
-        content: MessageContent::Stored {
-            at,
-            bytes: size_in_log(part),
-            producer_group: producer_group(part, &layout).map_or(0, checksum),
-        },
+        entry_offset: at,
+        bytes: size_in_log(part),
+        producer_group: producer_group(part, &layout).map_or(0, checksum),
     })))
 }
 
@@ -278,23 +277,11 @@ impl StoredMessage {
     }
 }
 
-impl Put {
-    /// Returns the approximate encoded size of the message, excluding the entry's framing.
-    pub(crate) fn encoded_bytes(&self) -> usize {
-        match &self.content {
-            MessageContent::New(NewMessage {
-                properties, body, ..
-            }) => MESSAGE_HEADER_BYTES + properties.len() + body.len(),
-            MessageContent::Stored { .. } => 0,
-        }
-    }
-}
-
 fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
+pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     let mut array = [0; 4];
     array.copy_from_slice(&bytes[at..at + 4]);
     u32::from_le_bytes(array)

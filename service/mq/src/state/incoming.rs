@@ -7,7 +7,7 @@ use diwan_storage_service_host::Output;
 
 use super::broker::{Broker, MessageCopy, PENDING_MESSAGES_MAX, PendingMessage};
 use super::command::{
-    CommandResult, DeliveryTime, Event, MessageContent, Put, Rejection, SendBack, StoredLocation,
+    CommandResult, DeliveryTime, Event, Put, Rejection, SendBack, StoredLocation,
 };
 use super::position::{Name, Position, PositionTarget, dead_letter_topic, retry_topic};
 use super::queue::IndexRecord;
@@ -61,12 +61,7 @@ impl Broker {
             return self.append_to_queue(waiter, position, now_ms, output);
         };
 
-        let topic = Arc::make_mut(topic);
-        let queue = if (waiter.queue as usize) < topic.queues.len() {
-            waiter.queue
-        } else {
-            0
-        };
+        let (queue, queue_index) = Arc::make_mut(topic).queue_for_append(waiter.queue, now_ms);
         let record = IndexRecord {
             place: position,
             tag: waiter.tag,
@@ -74,10 +69,6 @@ impl Broker {
             bytes: waiter.bytes,
         };
 
-        let queue_index = &mut topic.queues[queue as usize];
-        if queue_index.next_offset() == 0 {
-            queue_index.since_ms = now_ms;
-        }
         let offset = queue_index.push(record, waiter.oldest);
 
         // The message was stored by an earlier entry. Its retention time starts only now.
@@ -106,16 +97,6 @@ impl Broker {
         mut put: Put,
         output: &mut Output<Self>,
     ) -> Result<StoredLocation, Rejection> {
-        // Decoding an entry replaces each message's bytes by their location.
-        let MessageContent::Stored {
-            at: entry_offset,
-            bytes,
-            producer_group,
-        } = put.content
-        else {
-            return Err(Rejection::NoTopic(put.topic));
-        };
-
         put.queue = self.writable_queue(&put.topic, put.queue)?;
 
         // A message that was rolled back or recalled may be sent again, so it is not a duplicate.
@@ -133,17 +114,8 @@ impl Broker {
         }
 
         self.head.totals.messages += 1;
-        let position = Position::entry(index, entry_offset);
-        // The index of keys uses queue records, with the key's checksum in place of the tag.
-        for key in &put.keys {
-            let record = IndexRecord {
-                place: position,
-                tag: *key,
-                id: put.id,
-                bytes: 0,
-            };
-            self.keys.push(record, u64::MAX);
-        }
+        let position = Position::entry(index, put.entry_offset);
+        self.index_keys(&put.keys, position, put.id);
 
         let waiter = PendingMessage {
             topic: put.topic,
@@ -151,7 +123,7 @@ impl Broker {
             tag: put.tag,
             id: put.id,
             oldest: index,
-            bytes: self.recorded_size(bytes),
+            bytes: self.recorded_size(put.bytes),
             has_fixed_time: self.has_version_4() && matches!(put.due, DeliveryTime::At(_)),
         };
         let pending_location = |offset| StoredLocation {
@@ -175,7 +147,7 @@ impl Broker {
             let offset = self.head.halves - 1;
             let half = NewHalfMessage {
                 waiter,
-                producer_group,
+                producer_group: put.producer_group,
                 due_ms,
                 check_after_s: put.check_after_s,
             };
@@ -195,9 +167,21 @@ impl Broker {
         Ok(stored)
     }
 
+    /// Makes the message at `position` searchable by the checksums of its keys.
+    pub(super) fn index_keys(&mut self, keys: &[u32], position: Position, id: u32) {
+        // The index of keys uses queue records, with the key's checksum in place of the tag.
+        let records = keys.iter().map(|key| IndexRecord {
+            place: position,
+            tag: *key,
+            id,
+            bytes: 0,
+        });
+        self.keys.extend(records, u64::MAX);
+    }
+
     /// Checks that a topic accepts messages, and returns the queue that a message for `queue` goes
     /// to.
-    fn writable_queue(&self, name: &Name, queue: u32) -> Result<u32, Rejection> {
+    pub(super) fn writable_queue(&self, name: &Name, queue: u32) -> Result<u32, Rejection> {
         let Some(topic) = self.topics.get(name) else {
             return Err(Rejection::NoTopic(name.clone()));
         };

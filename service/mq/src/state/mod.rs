@@ -1,5 +1,6 @@
 //! The replicated state machine that stores topics, queues and consumer groups.
 
+mod append;
 mod apply;
 mod arrivals;
 mod backlog;
@@ -14,6 +15,7 @@ mod entry;
 mod group;
 mod in_flight;
 mod incoming;
+mod new_messages;
 mod pop;
 mod position;
 mod postponed;
@@ -36,13 +38,14 @@ mod transactions;
 pub use backlog::Backlog;
 pub use broker::{Broker, MessageCopy, PendingMessage, Totals, VERSION};
 pub use command::{
-    Addresses, Attributes, Command, CommandResult, DeduplicationKey, Delivery, DeliveryTime, Event,
-    FilterSelection, MessageContent, NewMessage, Pop, Postpone, Put, Receipt, RecordLoad,
-    Rejection, Release, SendBack, StoredLocation,
+    Addresses, Append, Attributes, Command, CommandResult, DeduplicationKey, Delivery,
+    DeliveryTime, Event, FilterSelection, Pop, Postpone, Put, Receipt, RecordLoad, Rejection,
+    Release, SendBack, StoredLocation,
 };
 pub use entry::StoredMessage;
 pub(crate) use entry::{message_parts, part_at, part_checksums};
 pub use group::{ConsumerProgress, Group, GroupConfig, start_offset_for_new_group};
+pub use new_messages::{EncodedMessages, NewMessage};
 pub use position::{
     Name, Position, PositionTarget, checksum, dead_letter_topic, key_checksum, retry_topic,
 };

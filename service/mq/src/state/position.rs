@@ -121,7 +121,11 @@ pub fn dead_letter_topic(group: &str) -> Name {
 
 /// Returns the checksum under which the index stores a message key of a topic.
 pub fn key_checksum(topic: &str, key: &str) -> u32 {
-    checksum(&format!("{topic}#{key}"))
+    let mut hasher = crc32fast::Hasher::new();
+    for text in [topic, "#", key] {
+        hasher.update(text.as_bytes());
+    }
+    hasher.finalize().max(1)
 }
 
 /// Returns the checksum under which the index stores a tag, a key or an ID. It is 0 only for the

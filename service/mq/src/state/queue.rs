@@ -171,23 +171,38 @@ impl Queue {
     /// Appends a record for a message that was first stored in entry `oldest`. Returns its offset.
     pub(super) fn push(&mut self, record: IndexRecord, oldest: u64) -> u64 {
         let offset = self.next;
-        if let Some(chunk) = self.chunks.get_mut(&(offset / CHUNK_RECORDS)) {
-            let chunk = Arc::make_mut(chunk);
-            chunk.push(record);
-            chunk.oldest = chunk.oldest.min(oldest);
-        } else {
-            let mut chunk = Chunk {
-                // Placeholders for the records that have been trimmed.
-                records: vec![Default::default(); (offset % CHUNK_RECORDS) as usize],
-                oldest,
-                ..Chunk::default()
-            };
-            chunk.push(record);
-            self.chunks.insert(offset / CHUNK_RECORDS, Arc::new(chunk));
-        }
-
-        self.next += 1;
+        self.extend(std::iter::once(record), oldest);
         offset
+    }
+
+    /// Appends the records of messages that were first stored in entry `oldest`.
+    pub(super) fn extend(
+        &mut self,
+        mut records: impl ExactSizeIterator<Item = IndexRecord>,
+        oldest: u64,
+    ) {
+        while records.len() > 0 {
+            let number = self.next / CHUNK_RECORDS;
+            let slot = (self.next % CHUNK_RECORDS) as usize;
+            let count = records.len().min(CHUNK_RECORDS as usize - slot);
+            let fitting = records.by_ref().take(count);
+
+            if let Some(chunk) = self.chunks.get_mut(&number) {
+                let chunk = Arc::make_mut(chunk);
+                fitting.for_each(|record| chunk.push(record));
+                chunk.oldest = chunk.oldest.min(oldest);
+            } else {
+                let mut chunk = Chunk {
+                    // Placeholders for the records that have been trimmed.
+                    records: vec![Default::default(); slot],
+                    oldest,
+                    ..Chunk::default()
+                };
+                fitting.for_each(|record| chunk.push(record));
+                self.chunks.insert(number, Arc::new(chunk));
+            }
+            self.next += count as u64;
+        }
     }
 
     /// Replaces the record at `offset`, which must exist, with one of a message that was first stored

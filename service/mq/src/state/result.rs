@@ -10,29 +10,41 @@ const KIND_REPEATED: u8 = 2;
 const STORED_BYTES: usize = 20;
 
 pub(super) fn encode_results(results: &[CommandResult]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(results.len() * (1 + STORED_BYTES));
-    for result in results {
-        if let CommandResult::Stored(stored) = result {
-            out.push(if stored.is_repeated {
-                KIND_REPEATED
-            } else {
-                KIND_STORED
-            });
-            out.extend(stored.queue.to_le_bytes());
-            out.extend(stored.offset.to_le_bytes());
-            out.extend(stored.place.0.to_le_bytes());
-            continue;
-        }
-
-        let start = out.len();
-        out.extend([KIND_JSON, 0, 0, 0, 0]);
-        // Writing to a `Vec` cannot fail, and results are always serialisable.
-        let _ = serde_json::to_writer(&mut out, result);
-        let bytes = (out.len() - start - 5) as u32;
-        out[start + 1..start + 5].copy_from_slice(&bytes.to_le_bytes());
-    }
-
+    let mut out = Vec::new();
+    write_results(results, &mut out);
     out
+}
+
+fn write_results(results: &[CommandResult], out: &mut Vec<u8>) {
+    out.reserve(results.len() * (1 + STORED_BYTES));
+    for result in results {
+        match result {
+            CommandResult::Stored(stored) => write_stored(stored, out),
+            CommandResult::Appended(results) => write_results(results, out),
+            other => write_json(other, out),
+        }
+    }
+}
+
+fn write_stored(stored: &StoredLocation, out: &mut Vec<u8>) {
+    out.push(if stored.is_repeated {
+        KIND_REPEATED
+    } else {
+        KIND_STORED
+    });
+    out.extend_from_slice(&stored.queue.to_le_bytes());
+    out.extend_from_slice(&stored.offset.to_le_bytes());
+    out.extend_from_slice(&stored.place.0.to_le_bytes());
+}
+
+fn write_json(result: &CommandResult, out: &mut Vec<u8>) {
+    let start = out.len();
+    out.extend([KIND_JSON, 0, 0, 0, 0]);
+
+    // Writing to a `Vec` cannot fail, and results are always serialisable.
+    let _ = serde_json::to_writer(&mut *out, result);
+    let bytes = (out.len() - start - 5) as u32;
+    out[start + 1..start + 5].copy_from_slice(&bytes.to_le_bytes());
 }
 
 pub(super) fn decode_results(mut content: &[u8]) -> Vec<CommandResult> {

@@ -99,6 +99,19 @@ impl Topic {
         }
     }
 
+    /// Returns the queue to which a message for `queue` is appended at `now_ms`, and its number. It
+    /// is queue 0 if the topic has no such queue.
+    pub(super) fn queue_for_append(&mut self, queue: u32, now_ms: u64) -> (u32, &mut Queue) {
+        let exists = (queue as usize) < self.queues.len();
+        let number = if exists { queue } else { 0 };
+
+        let queue = &mut self.queues[number as usize];
+        if queue.next_offset() == 0 {
+            queue.since_ms = now_ms;
+        }
+        (number, queue)
+    }
+
     /// Returns the queue with this number.
     pub fn queue(&self, queue: u32) -> Option<&Queue> {
         self.queues.get(queue as usize)

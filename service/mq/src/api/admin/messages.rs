@@ -13,7 +13,7 @@ use diwan_wire_rocketmq::{OffsetId, Properties, check_topic, key};
 
 use super::permissions::{readable_topic, writable_topic};
 use crate::api::message::{BODY_BYTES_MAX, ProducedMessage};
-use crate::api::{DeliveredMessage, MessageLog, offsets, produce};
+use crate::api::{DeliveredMessage, MessageLog, batch, offsets};
 use crate::segment::QueuedMessage;
 use crate::state::{Broker, DeliveryTime, HalfMessageState, Position, checksum};
 
@@ -236,7 +236,7 @@ async fn tail_log(
                 .await
                 .map_err(ApiError::internal)?;
             let has_key = |message: &DeliveredMessage| {
-                let mut keys = produce::indexed_keys(&message.properties);
+                let mut keys = batch::indexed_keys(&message.properties);
                 query
                     .key
                     .as_ref()

@@ -12,7 +12,7 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Period};
 
 use super::messages::{MESSAGES_PER_LOG_MAX, describe_message};
-use crate::api::{MessageLog, offsets, produce};
+use crate::api::{MessageLog, batch, offsets};
 use crate::segment::{IndexReader, QueuedMessage, SegmentError};
 use crate::state::{Broker, Name, checksum, key_checksum};
 
@@ -157,7 +157,7 @@ async fn search_log(
         // The index has only checksums, and lacks the times of unsealed messages.
         let has_key = |key: &String| {
             period.includes(message.stored_ms)
-                && produce::indexed_keys(&message.properties).any(|message_key| message_key == key)
+                && batch::indexed_keys(&message.properties).any(|message_key| message_key == key)
         };
         if query.key.as_ref().is_none_or(has_key)
             && query

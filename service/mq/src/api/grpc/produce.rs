@@ -113,10 +113,11 @@ async fn store_messages(
     for message in request.messages {
         accepted.push(prepare_message(messages, client, message).await?);
     }
-    let batch = MessageBatch::new(accepted)?;
+    let batch = MessageBatch::new(&accepted)?;
 
     let describe = |message: &ProducedMessage| (result_entry(messages, message), message.is_half);
-    let entries: Vec<_> = batch.messages().iter().map(describe).collect();
+    let entries: Vec<_> = accepted.iter().map(describe).collect();
+    drop(accepted);
     let results = messages.send_batch(batch).await?;
 
     let entries = entries

@@ -10,7 +10,7 @@ use diwan_wire_rocketmq::{key, sys_flag};
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::rights;
-use crate::api::produce::indexed_keys;
+use crate::api::batch::indexed_keys;
 use crate::api::{DeliveredMessage, MessageLog};
 use crate::segment::{KeySearch, QueuedMessage};
 use crate::state::{Broker, Name, Position, checksum, key_checksum};

@@ -1,7 +1,5 @@
 //! Remoting send requests: single messages, batches and replies.
 
-use std::fmt::Write as _;
-
 use diwan_wire_rocketmq::codes::{request as code, response};
 use diwan_wire_rocketmq::{
     OffsetId, Properties, check_topic, key, split_batch as read_batch, sys_flag,
@@ -9,7 +7,7 @@ use diwan_wire_rocketmq::{
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::session::ClientConnection;
-use crate::api::batch::MessageBatch;
+use crate::api::batch::BatchBuilder;
 use crate::api::delay;
 use crate::api::message::{BODY_BYTES_MAX, PROPERTIES_BYTES_MAX, ProducedMessage, REGION};
 use crate::api::produce::SendResult;
@@ -56,14 +54,7 @@ fn encoded_properties(request: &Request) -> &str {
     request.command.fields.get(name).unwrap_or_default()
 }
 
-/// Checks the sizes of a message from a send request, and converts it for storage.
-fn build_message(
-    peer: &ClientConnection,
-    header: &SendHeader,
-    flag: i32,
-    properties: &str,
-    body: bytes::Bytes,
-) -> Result<ProducedMessage, Reply> {
+fn check_sizes(properties: &str, body: &[u8]) -> Result<(), Reply> {
     if body.is_empty() || body.len() > BODY_BYTES_MAX || properties.len() > PROPERTIES_BYTES_MAX {
         let reason = format!(
             "invalid message size: the body must have 1 to {BODY_BYTES_MAX} bytes and the \
@@ -73,18 +64,31 @@ fn build_message(
         );
         return Err(Reply::new(response::MESSAGE_ILLEGAL, reason));
     }
+    Ok(())
+}
 
+/// Either the property or the flag marks a half message.
+fn is_half_message(header: &SendHeader, properties: &Properties) -> bool {
+    properties.get(key::TRANSACTION) == Some("true")
+        || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED
+}
+
+/// Converts a message from a send request for storage.
+fn build_message<'a>(
+    peer: &ClientConnection,
+    header: &SendHeader,
+    properties: &str,
+    body: &'a [u8],
+) -> ProducedMessage<&'a [u8]> {
     let properties = Properties::read(properties);
-    // Either the property or the flag marks a half message. A producer cannot set any other
-    // transaction state in the flags.
-    let is_half = properties.get(key::TRANSACTION) == Some("true")
-        || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
+    let is_half = is_half_message(header, &properties);
 
-    Ok(ProducedMessage {
+    ProducedMessage {
         topic: header.topic.clone(),
         // A negative number means that the producer has not chosen a queue.
         queue: u32::try_from(header.queue).ok(),
-        flag,
+        flag: header.flag,
+        // A producer cannot set any other transaction state in the flags.
         sys_flag: if is_half {
             header.sys_flag & !sys_flag::TRANSACTION | sys_flag::PREPARED
         } else {
@@ -101,41 +105,17 @@ fn build_message(
         is_half,
         properties,
         body,
-    })
+    }
 }
 
-/// Stores a batch. Returns the results of its messages and their comma-separated unique IDs.
-async fn store_batch(
-    peer: &ClientConnection,
-    batch: MessageBatch,
-) -> Result<(Vec<SendResult>, String), Reply> {
-    let mut ids = String::new();
-    for message in batch.messages() {
-        let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
-        ids.extend([id, ","]);
-    }
-    ids.pop();
-
-    let sent = peer
-        .messages
-        .send_batch_through(batch, &peer.batcher)
-        .await?;
-    Ok((sent, ids))
+fn unique_id(properties: &Properties) -> &str {
+    properties.get(key::UNIQUE_ID).unwrap_or_default()
 }
 
 /// Returns the comma-separated offset IDs. The ID is empty for a message that is not committed yet.
 fn offset_ids(peer: &ClientConnection, sent: &[SendResult]) -> String {
-    let host = peer.messages.store_host();
-    let mut ids = String::with_capacity(33 * sent.len());
-    for sent in sent {
-        if let Some(offset) = sent.stored.map(|stored| stored.place.offset()) {
-            // Writing to a string cannot fail.
-            let _ = write!(ids, "{}", OffsetId { host, offset });
-        }
-        ids.push(',');
-    }
-    ids.pop();
-    ids
+    let offset_of = |sent: &SendResult| sent.stored.map(|stored| stored.place.offset());
+    OffsetId::join(peer.messages.store_host(), sent.iter().map(offset_of))
 }
 
 fn send_response(peer: &ClientConnection, sent: &[SendResult], ids: &str) -> HandlerResult {
@@ -179,14 +159,9 @@ pub(super) async fn send_message(peer: &ClientConnection, request: &Request) -> 
         return Box::pin(send_batch(peer, request)).await;
     }
 
-    let body = request.body.clone();
-    let mut message = build_message(
-        peer,
-        &header,
-        header.flag,
-        encoded_properties(request),
-        body,
-    )?;
+    let properties = encoded_properties(request);
+    check_sizes(properties, &request.body)?;
+    let mut message = build_message(peer, &header, properties, &request.body);
     if let Some(dead_letter_topic) = dead_letter_topic_if_exhausted(peer, &header) {
         (message.topic, message.queue, message.due) =
             (dead_letter_topic, Some(0), DeliveryTime::Now);
@@ -195,18 +170,20 @@ pub(super) async fn send_message(peer: &ClientConnection, request: &Request) -> 
         message.reconsume_times = 0;
     }
 
-    let due = message.due;
-    let (sent, ids) = store_batch(peer, message.into()).await?;
-    let reply = send_response(peer, &sent, &ids)?;
+    let id = unique_id(&message.properties);
+    let storing = peer
+        .messages
+        .send_batch_through((&message).into(), &peer.batcher);
+    let reply = send_response(peer, &storing.await?, id)?;
 
-    let due_ms = match due {
+    let due_ms = match message.due {
         DeliveryTime::Now => return Ok(reply),
         DeliveryTime::At(ms) => ms,
         DeliveryTime::After(ms) => peer.messages.now_ms().saturating_add(ms),
     };
 
     let broker = &peer.messages.settings().broker_name;
-    let handle = delay::recall_handle(&header.topic, broker, due_ms, &ids);
+    let handle = delay::recall_handle(&header.topic, broker, due_ms, id);
     Ok(reply.with_field("recallHandle", handle))
 }
 
@@ -218,28 +195,38 @@ pub(super) async fn send_batch(peer: &ClientConnection, request: &Request) -> Ha
         header.queue = 0;
     }
 
-    let mut messages = Vec::with_capacity(parts.len());
-    for (flag, body, properties) in parts {
-        let message = build_message(
-            peer,
-            &header,
-            flag,
-            properties,
-            request.body.slice_ref(body),
-        )?;
+    let delay_levels = &peer.messages.settings().delay_levels;
+    let mut builder = BatchBuilder::new(header.topic.clone(), parts.len(), request.body.len());
+    let mut ids = String::new();
+    // The messages differ only in their flag, their properties and their body.
+    let mut message = build_message(peer, &header, "", &[]);
 
-        if message.is_half || message.due != DeliveryTime::Now {
+    for (flag, body, properties) in parts {
+        check_sizes(properties, body)?;
+        message.flag = flag;
+        message.body = body;
+        message.properties.replace(properties);
+
+        let is_delayed = delay_levels.delivery_time(&message.properties) != DeliveryTime::Now;
+        if is_delayed || is_half_message(&header, &message.properties) {
             return Err(Reply::new(
                 response::MESSAGE_ILLEGAL,
                 "a batch must not contain transactional or delayed messages",
             ));
         }
-        messages.push(message);
-    }
 
-    let batch = MessageBatch::new(messages)
+        builder.push(&message);
+        ids.extend([unique_id(&message.properties), ","]);
+    }
+    ids.pop();
+
+    let batch = builder
+        .finish()
         .map_err(|error| Reply::new(response::MESSAGE_ILLEGAL, error))?;
-    let (sent, ids) = store_batch(peer, batch).await?;
+    let sent = peer
+        .messages
+        .send_batch_through(batch, &peer.batcher)
+        .await?;
     send_response(peer, &sent, &ids)
 }
 
