@@ -1,19 +1,31 @@
 """The effect of the queue's load on the latency of transactions."""
 
 import subprocess
+import time
 from functools import partial
 
 from runner.benchmark import P50_US, P99_US, Benchmark, Run
 from runner.processes import options, output_of, parse_records, parse_text, select
 from runner.results import Figure, Figures
-from testkit import Node, cluster, eventually
+from testkit import Node, cluster, eventually, http_request
 
-METHOD = """Three nodes run 200 transactions per second while the queue stores or replays messages of 1 MiB. The nodes share the
-cores and one disk, which stores each message six times."""
+METHOD = """The coordinator runs 200 transactions per second while the queue stores or replays messages of 1 MiB. All processes share the
+cores. A single node shows the case of one disk per node. A RAM disk stands in for the queue's own device, so that table shows
+only the competition for the cores. Three nodes on one disk store each message six times."""
 
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
-MESSAGES = options(topic="large", bytes=1 << 20, batch=1)
-LOADS = {"No load": [], "20 per second": [*MESSAGES, "--rate", "20"], "Flood": MESSAGES, "Replay": [*MESSAGES, "--replay"]}
+MESSAGES = options(bytes=1 << 20, batch=1)
+KEPT_MESSAGES = [*MESSAGES, "--topic", "kept"]
+# The messages of a flood are deleted after each round, because they would fill the disk.
+FLOOD_TOPIC = "flood"
+# The time in which a node finishes the sealing and the deletions of a load.
+SETTLE_S = 3
+LOADS = {
+    "No load": [],
+    "20 per second": [*KEPT_MESSAGES, "--rate", "20"],
+    "Flood": [*MESSAGES, "--topic", FLOOD_TOPIC],
+    "Replay": [*KEPT_MESSAGES, "--replay"],
+}
 
 
 def find_leader(node: Node, group: str) -> str:
@@ -34,18 +46,36 @@ def measure_transactions(run: Run, node: Node, load: list[str]) -> Figures:
         record = parse_records(output_of(run.program("txload"), *transaction_options))[0]
         report = queue.communicate()[0]
 
+    if FLOOD_TOPIC in load:
+        http_request(node.admin, "DELETE", f"/mq/v1/topics/{FLOOD_TOPIC}")
+    time.sleep(run.size(SETTLE_S, quick=0))
+
     figures = select(record, "Transactions", p50_us=P50_US, p99_us=P99_US)
     if load:
         figures |= parse_text(report, "Queue", {"# messages/s": Figure("messages", "/s")})
     return figures | {Figure("Elections", "count"): sum_terms(node) - terms_before}
 
 
+def compare_loads(run: Run, title: str, node: Node) -> None:
+    run.compare(title, {name: partial(measure_transactions, run, node, load) for name, load in LOADS.items()})
+
+
 def measure(run: Run) -> None:
+    with run.scope():
+        compare_loads(run, "One node", run.start_node(["tx", "mq"]))
+
+    with run.scope():
+        device = run.directory()
+        output_of("mount", "--types", "tmpfs", "--options", "size=90%", "queue", device)
+        run.resources.callback(output_of, "umount", device)
+        settings = f'storage.mq_directory = "{device}"\nmq.replay_bytes_per_second = {64 << 20}'
+        compare_loads(run, "One node, with a device for the queue and replays of 64 MiB/s", run.start_node(["tx", "mq"], settings))
+
     # Unoptimised nodes would hold elections under these loads.
     timeout = "raft.election_timeout_ms = 5000" if run.is_quick else ""
     nodes = [run.new_node(None, f'host = "{host}"\n{timeout}', address=f"{host}:8701", admin=f"{host}:8790") for host in HOSTS]
     with cluster(nodes):
-        run.compare("Load on the queue", {name: partial(measure_transactions, run, nodes[0], load) for name, load in LOADS.items()})
+        compare_loads(run, "Three nodes on one disk", nodes[0])
 
 
 BENCHMARK = Benchmark(METHOD, measure, ["diwan", "mqload", "txload"])

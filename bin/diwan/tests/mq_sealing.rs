@@ -1,7 +1,9 @@
 //! Sealed messages stay usable, and long-lived ones do not keep deleted messages on the disk.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
+use diwan_testkit::eventually_value;
 use diwan_wire_rocketmq::Message;
 use diwan_wire_rocketmq::codes::{request as code, response};
 use serde_json::Value;
@@ -126,6 +128,79 @@ fn disk_space_is_freed_even_while_sends_are_rejected() {
     send_back(&mut client, &quiet);
     let (_, letters) = queue.node.http("GET /mq/v1/groups/billing/dead", "");
     assert!(letters.contains(r#""body":"poison""#) && letters.contains(r#""body":"quiet""#));
+}
+
+/// Starts a node whose first segment has the message `sealed` in `orders`, and large messages in
+/// `busy`.
+fn start_with_sealed_messages(root: &std::path::Path, settings: &str) -> QueueNode {
+    let settings = format!("{settings}reserve_mb = 1\n[wal]\nsegment_bytes = {SEGMENT_BYTES}\n");
+    let queue = start_queue_with(root, &settings);
+    queue.wait_for_current_version();
+
+    let mut client = queue.connect();
+    send_message(&mut client, &[], b"sealed");
+    for _ in 0..20 {
+        send_message(&mut client, &[("b", "busy"), ("i", "")], &vec![7; 1 << 20]);
+    }
+
+    queue
+        .node
+        .wait_for_response("GET /metrics", "", |_, metrics| {
+            !metrics.contains("diwan_mq_segment_bytes 0\n")
+        });
+    queue
+}
+
+#[test]
+fn a_group_reads_sealed_messages_no_faster_than_the_replay_limit() {
+    let root = tempfile::tempdir().unwrap();
+    let queue = start_with_sealed_messages(root.path(), "replay_bytes_per_second = 2000000\n");
+    let mut client = queue.connect();
+
+    // The node reads from the log for a moment after the file has appeared.
+    let time_three_pulls = || {
+        let started = Instant::now();
+        for offset in ["0", "1", "2"] {
+            let fields = override_fields(&pull_fields(offset, "0"), &[("topic", "busy")]);
+            let (_, pulled) = client.call(code::PULL_MESSAGE, &fields, b"");
+            assert_eq!(Message::read(&pulled).unwrap().0.body.len(), 1 << 20);
+        }
+        started.elapsed()
+    };
+    eventually_value(time_three_pulls, |time| *time >= Duration::from_secs(1));
+}
+
+#[test]
+fn sealed_and_unsealed_messages_move_to_the_queues_own_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let mut queue = start_with_sealed_messages(root.path(), "");
+    send_message(&mut queue.connect(), &[], b"unsealed");
+
+    let device = tempfile::tempdir().unwrap();
+    let config = root.path().join("mq.toml");
+    let original_text = fs::read_to_string(&config).unwrap();
+    let moved_text = format!(
+        "{original_text}[storage]\nmq_directory = {:?}\n",
+        device.path()
+    );
+
+    // Without the setting, the data stays where it is.
+    for text in [moved_text, original_text] {
+        fs::write(&config, text).unwrap();
+        queue.restart();
+
+        for directory in ["entries", "groups/mq"] {
+            let location = queue.node.data.join(directory).canonicalize().unwrap();
+            assert!(location.starts_with(device.path().canonicalize().unwrap()));
+        }
+        for (offset, body) in [("0", "sealed"), ("1", "unsealed")] {
+            let (_, pulled) =
+                queue
+                    .connect()
+                    .call(code::PULL_MESSAGE, &pull_fields(offset, "0"), b"");
+            assert_eq!(Message::read(&pulled).unwrap().0.body, body.as_bytes());
+        }
+    }
 }
 
 /// Restarts the node with a reserve that no disk can meet, and checks that it rejects sends.

@@ -122,6 +122,15 @@ fn start_node(
         );
     }
 
+    if let Some(destination) = &settings.storage.mq_directory {
+        diwan_storage_runtime::relocate_entries(
+            &settings.data,
+            &settings.node,
+            &groups,
+            destination,
+        )?;
+    }
+
     let mut options = NodeOptions::new(settings.node.clone(), settings.data.clone());
     options.members_only = members_only;
     options.entries_thread = true;

@@ -201,6 +201,9 @@ section! { Storage {
     scrub_interval_s: u64 = 24 * 3_600,
     /// maximum rate at which the scrub reads files
     scrub_bytes_per_second: u64 = 16 << 20,
+    /// existing directory on a separate device, to which the node moves the queue's data when it
+    /// starts
+    mq_directory: Option<PathBuf> = None,
 } }
 
 section! { Backup {

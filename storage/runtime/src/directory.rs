@@ -23,7 +23,7 @@ const CLUSTER_PREFIX: &str = "cluster ";
 /// Prefix of the last line, which has the CRC-32C of the others. Earlier releases ignore it.
 const CHECKSUM_PREFIX: &str = "checksum ";
 /// Subdirectory of the write-ahead log for groups that retain their entries.
-const ENTRIES_DIRECTORY: &str = "entries";
+pub(crate) const ENTRIES_DIRECTORY: &str = "entries";
 
 /// Reason why a data directory cannot be used. Its data was left unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -307,6 +307,7 @@ impl DataDirectory {
     /// necessary.
     pub(crate) fn entries_directory(&self) -> Result<PathBuf, DirectoryError> {
         let path = self.path.join(ENTRIES_DIRECTORY);
+        crate::relocate::check_mounted(&path).map_err(io_error_at(&self.path))?;
         if self.has_entries_log && (!path.exists() || is_empty_directory(&path)) {
             return Err(DirectoryError::LogGone(self.path.clone()));
         }

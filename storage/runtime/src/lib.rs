@@ -17,7 +17,7 @@
 //!   forwards a proposal to the leader (`NodeHandle::propose`).
 //! - Syncs run on their own thread. Syncing on the node's thread would save two thread switches per
 //!   isolated write, but a hanging disk would then also stop heartbeats.
-//! - Files are written through the page cache, because `O_DIRECT` is no faster than append and
+//! - The logs are written through the page cache, because `O_DIRECT` is no faster than append and
 //!   fdatasync.
 
 #![warn(missing_docs)]
@@ -46,6 +46,7 @@ mod members;
 mod metrics;
 mod node;
 mod peers;
+mod relocate;
 mod rename;
 mod retention;
 mod service;
@@ -78,6 +79,7 @@ pub use integrity::{
 };
 pub use metrics::{DiskMetrics, GroupMetrics, NodeMetrics};
 pub use node::Node;
+pub use relocate::relocate_entries;
 pub use rename::rename;
 pub use service::{ProposeError, ServiceError, ServiceHandler, ServiceReply};
 pub use start::{NodeOptions, random, start};

@@ -44,6 +44,7 @@ pub(crate) fn recover_snapshots(
         what: error.to_string(),
     };
 
+    crate::relocate::check_mounted(directory).map_err(to_start_error)?;
     if !directory.exists() {
         return Ok(Vec::new());
     }

@@ -302,7 +302,7 @@ fn open_logs(
 }
 
 /// Returns the directory of a group's snapshots.
-fn group_directory(directory: &DataDirectory, group: &str) -> PathBuf {
+pub(crate) fn group_directory(directory: &DataDirectory, group: &str) -> PathBuf {
     directory
         .path()
         .join("groups")

@@ -29,6 +29,7 @@ mod produce;
 mod read_ahead;
 mod readers;
 mod remoting;
+mod replay_budget;
 mod retention_policy;
 mod route;
 mod routing;
@@ -138,6 +139,8 @@ pub struct Settings {
     pub creates_topics: bool,
     /// Retention time of messages.
     pub keep: Duration,
+    /// Maximum rate at which a consumer group reads sealed messages, if there is one.
+    pub replay_bytes_per_second: Option<std::num::NonZeroU64>,
     /// The data directory, whose disk is monitored.
     pub data: PathBuf,
     /// This node's `mq.disk_percent`.
@@ -198,11 +201,12 @@ fn fail_on_rejection(
         error => ChangeError::Log(error),
     })?;
 
-    let results = results.into_iter().map(|result| match result {
-        CommandResult::Refused(rejection) => Err(rejection.into()),
-        result => Ok(result),
-    });
-    results.collect()
+    for result in &results {
+        if let CommandResult::Refused(rejection) = result {
+            return Err(rejection.clone().into());
+        }
+    }
+    Ok(results)
 }
 
 struct MessageLogState {
@@ -219,6 +223,7 @@ struct MessageLogState {
     /// Recently read log entries, by index.
     cache: FifoCache<u64, deliver::TimedEntry>,
     readers: readers::ReadLimits,
+    replay_budget: Option<replay_budget::ReplayBudget>,
     usage: storage::SharedUsage,
     /// Starts the next review of the objects in the tier early.
     review_requested: tokio::sync::Notify,
@@ -275,6 +280,9 @@ impl MessageLog {
             host,
             store_host: Mutex::new(advertised.unwrap_or(settings.broker)),
             reply_topic: format!("{}_REPLY_TOPIC", settings.cluster),
+            replay_budget: settings
+                .replay_bytes_per_second
+                .map(replay_budget::ReplayBudget::new),
             settings,
             clients: RemotingClients::default(),
             grpc: grpc::GrpcSessions::default(),

@@ -58,6 +58,7 @@ impl MessageLog {
         filter: &MessageFilter,
         on_lost: &dyn Fn(),
     ) -> Result<PopResult, ChangeError> {
+        self.wait_for_replay_budget(&pop.group).await;
         let mut guard = ReleaseGuard {
             messages: self,
             pop,
@@ -158,6 +159,7 @@ impl MessageLog {
             match self.read_delivery(pop, &delivery).await {
                 Ok(Some(message)) if self.passes_filter(pop, filter, &delivery, &message) => {
                     log_delivery(&pop.group, &message);
+                    self.charge_replay_budget(&pop.group, &message);
                     popped.messages.push((delivery, message));
                 }
                 Ok(Some(_)) => filtered_out.push(receipt_for(pop, &delivery)),

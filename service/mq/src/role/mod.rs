@@ -124,6 +124,9 @@ role_section! { mq: Config {
     disk_percent: u64 = 75,
     /// minimum free disk space in MiB; below it, sends are rejected and consumers continue
     reserve_mb: u64 = 256,
+    /// maximum rate at which a consumer group reads the sealed messages of one log from this node;
+    /// 0 for no limit
+    replay_bytes_per_second: u64 = 0,
     /// object storage to which sealed segments move, as s3://BUCKET/PREFIX; credentials come from
     /// the AWS_* environment variables
     tier: Option<String> = None,
@@ -344,6 +347,10 @@ impl QueueRole {
         };
         let members = node.watch_voters(group).await;
 
+        // The log's directory is a link if it has been moved to its own device.
+        let moved_directory = log.attachments().parent().filter(|path| path.is_symlink());
+        let data = moved_directory.unwrap_or(&node.data);
+
         let settings = Settings {
             number,
             name_server: (number == 0).then_some(table.name_server),
@@ -369,7 +376,8 @@ impl QueueRole {
             delay_levels: self.delay_levels.clone(),
             creates_topics: table.create_topics,
             keep: Duration::from_secs(3_600 * table.keep_hours),
-            data: node.data.clone(),
+            replay_bytes_per_second: table.replay_bytes_per_second.try_into().ok(),
+            data: data.to_owned(),
             disk_percent: table.disk_percent,
             reserve_bytes: table.reserve_mb.saturating_mul(1 << 20),
             segment_bytes: node.segment_bytes.into(),

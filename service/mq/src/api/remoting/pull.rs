@@ -165,6 +165,7 @@ async fn poll_queue(
             // The messages expired during the lookup, so check the offset again.
             ScanResult::Sealed => tokio::task::yield_now().await,
             ScanResult::Found(candidates, next) => {
+                messages.wait_for_replay_budget(&pull.group).await;
                 let deadline = Instant::now() + sql_time_left;
                 let (body, next) =
                     read_matching_messages(messages, pull, candidates, next, deadline).await?;
@@ -394,7 +395,12 @@ async fn read_matching_messages(
             break;
         }
 
-        match message? {
+        let message = message?;
+        if let Some(message) = &message {
+            messages.charge_replay_budget(&pull.group, message);
+        }
+
+        match message {
             Some(message) if messages.matches_sql(&pull.filter, &pull.group, &message) => {
                 log_delivery(&pull.group, &message);
                 count += 1;
