@@ -310,3 +310,36 @@ fn a_topic_has_its_own_retention_time_until_it_is_removed() {
         72
     );
 }
+
+#[test]
+fn deleting_a_group_deletes_its_retry_topic_unless_that_has_messages() {
+    let (_root, queue, mut client) = start_with_orders_topic();
+
+    for (group, has_retries) in [("idle", false), ("failing", true)] {
+        let topic = format!("%RETRY%{group}");
+        assert_eq!(
+            queue
+                .node
+                .http(&format!("PUT /mq/v1/groups/{group}"), "{}")
+                .0,
+            200
+        );
+        let fields = [
+            ("topic", &*topic),
+            ("readQueueNums", "1"),
+            ("writeQueueNums", "1"),
+            ("perm", "6"),
+        ];
+        let (created, _) = client.call(code::UPDATE_AND_CREATE_TOPIC, &fields, b"");
+        assert_eq!(created.code, response::SUCCESS, "{:?}", created.remark);
+        if has_retries {
+            send_message(&mut client, &[(TOPIC, &topic), (QUEUE_ID, "0")], b"retry");
+        }
+
+        queue.mq_cli(&["group", "delete", group]);
+        let (status, _) = queue
+            .node
+            .http(&format!("GET /mq/v1/topics/%25RETRY%25{group}"), "");
+        assert_eq!(status, if has_retries { 200 } else { 404 });
+    }
+}

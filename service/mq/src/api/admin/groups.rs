@@ -1,6 +1,7 @@
 //! The admin API for consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use axum::Json;
 use diwan_core_auth::{Principal, Scope};
@@ -17,7 +18,7 @@ use super::list_from_all_logs;
 use super::permissions::{readable_group, writable_group};
 use super::update::update_in_all_logs;
 use crate::api::{ChangeError, MessageLog, offsets};
-use crate::state::{Broker, Command, GroupConfig, Name, Rejection};
+use crate::state::{Broker, Command, GroupConfig, Name, Rejection, Topic, retry_topic};
 
 const SORT_FIELDS: [&str; 3] = ["name", "lag", "dead"];
 
@@ -178,13 +179,33 @@ pub(super) async fn delete_group(messages: MessageLog, call: ApiRequest) -> Repl
     let mut result = Err(ApiError::missing("group", name));
     for log in messages.all_logs() {
         match log.submit(Command::DeleteGroup(name.into())).await {
-            Ok(_) => result = Ok(Json(Empty {})),
+            Ok(_) => {
+                delete_retry_topic_if_empty(&log, name).await?;
+                result = Ok(Json(Empty {}));
+            }
             // Another log may have the group.
             Err(ChangeError::Refused(Rejection::NoGroup(_))) => {}
             Err(error) => return Err(error.into()),
         }
     }
     result
+}
+
+/// A consumer's heartbeat creates the retry topic, so each deleted group would leave one behind.
+async fn delete_retry_topic_if_empty(log: &MessageLog, group: &str) -> Result<(), ChangeError> {
+    let name = retry_topic(group);
+    let has_no_messages = |topic: &Arc<Topic>| {
+        let mut queues = topic.queues();
+        queues.all(|(_, queue)| queue.first_offset() == queue.next_offset())
+    };
+    if !log.catch_up().await || !log.state().lock().topic(&name).is_some_and(has_no_messages) {
+        return Ok(());
+    }
+
+    match log.submit(Command::DeleteTopic(name)).await {
+        Ok(_) | Err(ChangeError::Refused(Rejection::NoTopic(_))) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Returns a consumer group's settings, its connected members, and its progress in each queue of
