@@ -85,7 +85,7 @@ placement:
   priorityClassName: ""
 
 resources:
-  requests: { cpu: 500m, memory: 256Mi }
+  requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 2Gi }
 
 serviceAccountName: ""

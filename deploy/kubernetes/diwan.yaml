@@ -140,7 +140,7 @@ spec:
               memory: 2Gi
             requests:
               cpu: 500m
-              memory: 256Mi
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
