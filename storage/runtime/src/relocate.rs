@@ -44,13 +44,15 @@ pub fn relocate_entries(
     if paths.is_empty() {
         return Ok(());
     }
+
     let entries = data.join(ENTRIES_DIRECTORY);
     paths.push(entries.clone());
 
     let relocate = || {
-        // A copy of this data directory may have the same links, and be in use.
-        let is_shared = entries.is_symlink() && entries.exists();
-        let _lock = is_shared.then(|| OsDirectory::open(&entries)).transpose()?;
+        // A copy of this data directory may have the same links, and be in use. An empty directory
+        // must stay empty, because that shows the loss of the log.
+        let has_files = fs::read_dir(&entries).is_ok_and(|mut files| files.next().is_some());
+        let _lock = has_files.then(|| OsDirectory::open(&entries)).transpose()?;
         relocate_all(&paths, &data.join(STAGING_DIRECTORY), destination)
     };
     let what = format!("cannot move the queue's data to {}", destination.display());
@@ -64,7 +66,7 @@ fn relocate_all(paths: &[PathBuf], staging: &Path, destination: &Path) -> io::Re
     let mut moving = Vec::new();
     for path in paths {
         if path.is_symlink() && !path.exists() {
-            relink(path, &destination)?;
+            repair_link(path, &destination)?;
         }
         create_durably(path)?;
         check_outside(&destination, path)?;
@@ -152,7 +154,7 @@ fn clear_staging(staging: &Path, paths: &[PathBuf]) -> io::Result<()> {
 }
 
 /// Repairs a link whose directory is missing, if the device has been mounted at `destination`.
-fn relink(link: &Path, destination: &Path) -> io::Result<()> {
+fn repair_link(link: &Path, destination: &Path) -> io::Result<()> {
     let missing = fs::read_link(link)?;
     let found = destination.join(missing.file_name().unwrap_or_default());
     if !found.is_dir() {
@@ -331,6 +333,39 @@ mod tests {
 
         disks.move_to("remounted").unwrap();
         disks.assert_stored_on("remounted");
+    }
+
+    #[test]
+    fn a_moved_log_that_is_in_use_or_lost_is_rejected() {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().join("data");
+        let node: PeerId = "127.0.0.1:1".parse().unwrap();
+        let mut group = GroupOptions::new("mq", Default::default(), || unreachable!());
+        group.keeps_entries = true;
+        let groups = [group];
+        let relocate = || relocate_entries(&data, &node, &groups, root.path());
+        let lock_directory = || DataDirectory::lock(&data, &node.to_string()).unwrap();
+
+        relocate().unwrap();
+        fs::write(data.join("wal/segment"), "").unwrap();
+        lock_directory().mark_log_created().unwrap();
+        lock_directory().mark_entries_created().unwrap();
+        let log = OsDirectory::open(data.join("entries")).unwrap();
+        assert!(
+            relocate()
+                .unwrap_err()
+                .to_string()
+                .contains("another process uses")
+        );
+
+        drop(log);
+        fs::remove_file(data.join("entries/lock")).unwrap();
+        relocate().unwrap();
+        let error = lock_directory().entries_directory().unwrap_err();
+        assert!(
+            matches!(error, crate::DirectoryError::LogGone(_)),
+            "{error}"
+        );
     }
 
     #[test]
