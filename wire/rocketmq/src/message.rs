@@ -268,8 +268,8 @@ pub fn split_batch(bytes: &[u8]) -> Result<Vec<BatchedMessage<'_>>, BatchError> 
         let properties = cursor.read_u16()?;
         let properties = cursor.read_str(properties)?;
 
-        cost +=
-            MESSAGE_COST + PROPERTY_COST * memchr::memchr_iter(1, properties.as_bytes()).count();
+        let property_count = memchr::memchr_iter(b'\x01', properties.as_bytes()).count();
+        cost += MESSAGE_COST + PROPERTY_COST * property_count;
         diwan_wire_limits::check_estimate(bytes, cost)?;
         messages.push((flag, body, properties));
     }

@@ -36,6 +36,7 @@ impl MessageSubmitter for Rc<CommandBatcher> {
             results,
             message_count: messages.count(),
         };
+
         if self.batcher.borrow().is_empty() {
             // This task runs after those that are ready now, which may add more commands.
             spawn_local(self.clone().flush());
@@ -43,6 +44,7 @@ impl MessageSubmitter for Rc<CommandBatcher> {
         self.batcher
             .borrow_mut()
             .push([Command::Store(messages)], waiter);
+
         let stopped = || SubmitError::Unknown("the worker thread has stopped".into());
         fail_on_rejection(responses.await.unwrap_or_else(|_| Err(stopped())))
     }

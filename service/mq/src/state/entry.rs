@@ -73,11 +73,11 @@ pub(crate) fn part_at(entry: &[u8], at: usize) -> Option<&[u8]> {
 
 /// Returns the byte offset and the part of each message in an entry.
 pub(crate) fn message_parts(entry: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    parts(entry).filter_map(|(at, ..)| Some((at, part_at(entry, at)?)))
+    entry_parts(entry).filter_map(|(at, ..)| Some((at, part_at(entry, at)?)))
 }
 
 /// Returns the byte offset, the kind and the content of each part of an entry.
-pub(super) fn parts(entry: &[u8]) -> impl Iterator<Item = (usize, u8, &[u8])> {
+pub(super) fn entry_parts(entry: &[u8]) -> impl Iterator<Item = (usize, u8, &[u8])> {
     let mut next = 0;
     std::iter::from_fn(move || {
         let at = next;
@@ -125,7 +125,7 @@ pub(super) fn write_part(kind: u8, out: &mut Vec<u8>, write_content: impl FnOnce
 /// Decodes the commands in an entry. Every replica treats an undecodable command as a tick.
 pub(super) fn decode_commands(entry: &[u8]) -> Vec<Command> {
     let mut commands = Vec::new();
-    for (at, kind, part) in parts(entry) {
+    for (at, kind, part) in entry_parts(entry) {
         if kind != KIND_MESSAGE {
             commands.push(serde_json::from_slice(part).unwrap_or(Command::Tick));
         } else if add_to_append(&mut commands, part, at).is_none() {
@@ -169,10 +169,10 @@ fn add_to_append(commands: &mut Vec<Command>, part: &[u8], at: usize) -> Option<
     Some(())
 }
 
-/// Decodes each message of an entry as a `Put`, as releases up to 0.3 do.
+/// Decodes each message of an entry as a `Put`, as releases up to 0.2.0 do.
 #[cfg(test)]
 pub(super) fn decode_puts(entry: &[u8]) -> Vec<Command> {
-    let puts = parts(entry).filter_map(|(at, _, part)| read_put(part, at));
+    let puts = entry_parts(entry).filter_map(|(at, _, part)| read_put(part, at));
     puts.collect()
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::command::{DeduplicationKey, DeliveryTime};
 use super::entry::{
     FLAG_HALF, FLAG_RELATIVE_DELAY, FLAG_UNIQUE, KIND_MESSAGE, MESSAGE_FORMAT_VERSION,
-    PART_HEADER_BYTES, parts, read_part, size_in_log, u32_at, write_part,
+    PART_HEADER_BYTES, entry_parts, read_part, size_in_log, u32_at, write_part,
 };
 
 /// Byte offset of the queue in a message.
@@ -115,7 +115,7 @@ impl EncodedMessages {
 
     /// Returns the queue of each message.
     pub fn queues(&self) -> impl Iterator<Item = u32> {
-        parts(&self.parts).map(|(_, _, message)| u32_at(message, QUEUE_OFFSET))
+        entry_parts(&self.parts).map(|(_, _, message)| u32_at(message, QUEUE_OFFSET))
     }
 
     /// Replaces the queue of each message.
