@@ -19,7 +19,7 @@ KEPT_MESSAGES = [*MESSAGES, "--topic", "kept"]
 # The messages of a flood are deleted after each round, because they would fill the disk.
 FLOOD_TOPIC = "flood"
 # The time in which a node finishes the sealing and the deletions of a load.
-SETTLE_S = 3
+SETTLE_S = 10
 LOADS = {
     "No load": [],
     "20 per second": [*KEPT_MESSAGES, "--rate", "20"],
