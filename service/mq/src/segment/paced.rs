@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 
@@ -16,9 +16,12 @@ const PART_BYTES: usize = 256 << 10;
 const ALIGNMENT: usize = 4 << 10;
 /// Number of bytes after which the file is synced with [`Pace::Fast`].
 const UNSYNCED_BYTES_MAX: usize = 2 << 20;
+/// Time after which a gentle writer becomes fast. On a slow disk, the log would otherwise grow for
+/// minutes.
+const GENTLE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The share of the disk that a writer takes.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) enum Pace {
     /// Syncs each part, and then leaves the disk alone for as long as that took.
     Gentle,
@@ -28,7 +31,7 @@ pub(super) enum Pace {
 
 pub(super) struct PacedFileWriter {
     file: File,
-    pace: Pace,
+    gentle_until: Instant,
     is_direct: bool,
     /// Padding up to `start`, and then the bytes of the current part. It is never reallocated.
     buffer: Vec<u8>,
@@ -45,7 +48,10 @@ impl PacedFileWriter {
 
         let mut writer = Self {
             file,
-            pace,
+            gentle_until: match pace {
+                Pace::Gentle => Instant::now() + GENTLE_TIME_MAX,
+                Pace::Fast => Instant::now(),
+            },
             is_direct: false,
             buffer,
             start,
@@ -75,6 +81,8 @@ impl PacedFileWriter {
 
     fn write_part(&mut self) -> io::Result<()> {
         let started = Instant::now();
+        let is_gentle = started < self.gentle_until;
+
         let mut position = self.start;
         while position < self.buffer.len() {
             match self.file.write(&self.buffer[position..]) {
@@ -91,12 +99,12 @@ impl PacedFileWriter {
 
         self.unsynced_bytes += self.buffer.len() - self.start;
         self.buffer.truncate(self.start);
-        if self.pace == Pace::Gentle || self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+        if is_gentle || self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
             self.file.sync_data()?;
             self.unsynced_bytes = 0;
         }
 
-        if self.pace == Pace::Gentle {
+        if is_gentle {
             std::thread::sleep(started.elapsed());
         }
         Ok(())

@@ -28,6 +28,8 @@ const FILE_CACHE_BYTES: usize = 8 << 20;
 const FILE_BYTES_MIN: usize = FILE_CACHE_BYTES / 64;
 /// A file that follows the previous one sooner than this is part of a backlog.
 const BACKLOG_GAP: Duration = Duration::from_secs(1);
+/// A smaller file occupies the disk only briefly, and pauses would delay the log's truncation.
+const GENTLE_BYTES_MIN: u64 = 28 << 20;
 const TIERED_PREFIX: &str = ".tiered-";
 pub(super) const EXTENSION: &str = ".seg";
 
@@ -189,19 +191,26 @@ impl SegmentStore {
         change()
     }
 
+    fn choose_pace(&self, message_bytes: u64) -> Pace {
+        let last_written = *self.last_written.lock();
+        let has_backlog = last_written.is_some_and(|time| time.elapsed() < BACKLOG_GAP);
+
+        if has_backlog || message_bytes < GENTLE_BYTES_MIN {
+            Pace::Fast
+        } else {
+            Pace::Gentle
+        }
+    }
+
     /// Writes the file `temporary` durably, and then passes its path to `install`.
     fn create_durably(
         &self,
         temporary: &str,
+        pace: Pace,
         write: impl FnOnce(PacedFileWriter) -> io::Result<PacedFileWriter>,
         install: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
         diwan_core_directories::create_durably(&self.directory)?;
-
-        let pace = match *self.last_written.lock() {
-            Some(time) if time.elapsed() < BACKLOG_GAP => Pace::Fast,
-            _ => Pace::Gentle,
-        };
 
         let path = self.directory.join(temporary);
         let created = File::create(&path)
@@ -247,8 +256,11 @@ impl SegmentStore {
             writer.finish(segment.first)
         };
 
+        let records = runs.iter().flat_map(|run| &run.records);
+        let pace = self.choose_pace(records.map(|record| u64::from(record.bytes)).sum());
+
         // The file may have arrived with a snapshot in the meantime, and that one must stay.
-        self.create_durably(".sealing", write, |path| {
+        self.create_durably(".sealing", pace, write, |path| {
             if self.has_file(segment) {
                 return Ok(());
             }
@@ -307,7 +319,7 @@ impl SegmentStore {
         };
 
         let replace = |path: &Path| fs::rename(path, self.file_path("", segment));
-        self.create_durably(".rewriting", write, |path| {
+        self.create_durably(".rewriting", self.choose_pace(bytes), write, |path| {
             self.modify_files(cache_key(segment), || replace(path))
         })?;
         Ok(true)
