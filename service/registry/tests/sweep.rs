@@ -29,7 +29,7 @@ fn names_that_are_no_longer_used_do_not_accumulate() {
         harness.registry.unsubscribe(connection, &service, &id);
     }
 
-    // The push history keeps 10,000 services, and a sweep is due when their number has doubled.
+    // The push history keeps 10,000 services, and a sweep is due after 10,000 new ones.
     assert!(harness.registry.service_snapshot(25_000).is_none());
 
     harness.subscribe(0, Scope::Global, CELL);

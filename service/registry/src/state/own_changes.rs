@@ -60,6 +60,14 @@ impl OwnChanges {
         self.number
     }
 
+    /// Discards the changes up to `number`.
+    pub(super) fn discard_through(&mut self, number: u64) {
+        let count = self
+            .changes
+            .partition_point(|change| change.number <= number);
+        self.changes.drain(..count);
+    }
+
     /// Returns the service of each kept change.
     pub(super) fn services(&self) -> impl Iterator<Item = ServiceId> {
         self.changes.iter().map(|change| change.service)

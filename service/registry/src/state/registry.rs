@@ -25,7 +25,7 @@ use super::own_changes::OwnChanges;
 use super::ref_time::RefTimeUnit;
 use super::service::{Service, ServiceId, Services, Subscriber};
 use super::start::StartupState;
-use super::sweep::SWEEP_THRESHOLD_MIN;
+use super::sweep::SweepSchedule;
 use super::view::Counters;
 
 /// A scheduled check. It may be obsolete by the time it fires.
@@ -53,8 +53,7 @@ pub struct Registry {
     pub(super) config: Config,
     pub(super) names: HashMap<Arc<ServiceName>, ServiceId, FixedState>,
     pub(super) services: Services,
-    /// Number of services at which the unused ones are next removed.
-    pub(super) sweep_threshold: usize,
+    pub(super) sweep: SweepSchedule,
     /// Services by slot.
     pub(super) slots: Vec<Vec<ServiceId>>,
     cells: BTreeSet<Arc<str>>,
@@ -105,7 +104,7 @@ impl Registry {
             own_changes: OwnChanges::new(config.changes_max),
             config,
             services: Services::default(),
-            sweep_threshold: SWEEP_THRESHOLD_MIN,
+            sweep: SweepSchedule::default(),
             slots: vec![Vec::new(); SLOTS],
             cells: BTreeSet::new(),
             connections: BTreeMap::new(),

@@ -9,9 +9,26 @@ use diwan_wire_registry::Version;
 use super::registry::{Registry, Timer};
 use super::service::{Service, ServiceId};
 
-/// Number of services below which none is removed. A service without instances stays visible in
+/// Minimum number of new services between two sweeps. A service without instances stays visible in
 /// the metrics until its removal.
-pub(super) const SWEEP_THRESHOLD_MIN: usize = 10_000;
+const NEW_SERVICES_MIN: usize = 10_000;
+
+#[derive(Debug)]
+pub(super) struct SweepSchedule {
+    /// Number of services at which the next sweep is due.
+    threshold: usize,
+    /// Number of this node's latest change at the last sweep.
+    change_number: u64,
+}
+
+impl Default for SweepSchedule {
+    fn default() -> Self {
+        Self {
+            threshold: NEW_SERVICES_MIN,
+            change_number: 0,
+        }
+    }
+}
 
 fn has_state(service: &Service) -> bool {
     !service.is_unused()
@@ -22,16 +39,22 @@ fn has_state(service: &Service) -> bool {
 }
 
 impl Registry {
-    /// Removes the unused services if the number of services has doubled since the last sweep. The
-    /// cost per new service is therefore constant.
+    /// Removes the unused services once there are as many new services as used ones. The cost per
+    /// new service is therefore constant.
     pub(super) fn sweep_services_if_due(&mut self) {
-        if self.names.len() < self.sweep_threshold {
+        if self.names.len() < self.sweep.threshold {
             return;
         }
 
+        // Old changes would keep their services. A node that still lacks them fetches everything.
+        self.own_changes.discard_through(self.sweep.change_number);
+
         let referenced = self.referenced_services();
+        let mut used_count = 0;
         for id in self.services.ids() {
-            if !has_state(&self.services[id]) && !referenced.contains(&id) {
+            if has_state(&self.services[id]) {
+                used_count += 1;
+            } else if !referenced.contains(&id) {
                 let removed = self.services.remove(id);
                 self.names.remove(&removed.name);
             }
@@ -44,7 +67,10 @@ impl Registry {
         self.cached_lists.retain(|(id, _)| services.contains(*id));
         self.cached_list_bytes = self.cached_lists.iter().map(|(_, bytes)| bytes).sum();
 
-        self.sweep_threshold = SWEEP_THRESHOLD_MIN.max(2 * self.names.len());
+        self.sweep = SweepSchedule {
+            threshold: self.names.len() + NEW_SERVICES_MIN.max(used_count),
+            change_number: self.own_changes.latest_number(),
+        };
     }
 
     /// Returns the services whose IDs are stored outside the indexes. They must stay, because the
