@@ -173,7 +173,9 @@ fn cluster_with_segments<'a>(
     // A log is truncated only at a snapshot that a later seal has passed.
     send_numbered_messages(&first, 0..40);
     for node in [&first, &second] {
-        node.wait_for_json("/raft/mq", |log| log["snapshot"]["index"].as_u64() > Some(30));
+        node.wait_for_json("/raft/mq", |log| {
+            log["snapshot"]["index"].as_u64() > Some(30)
+        });
     }
 
     send_numbered_messages(&first, 40..80);
