@@ -10,7 +10,7 @@ from runner.results import Figure, Figures
 from testkit import Node, cluster, eventually, http_request
 
 METHOD = """The coordinator runs 200 transactions per second while the queue stores or replays messages of 1 MiB. All processes share the
-cores. A single node shows the case of one disk per node. A RAM disk stands in for the queue's own device, so that table shows
+cores. A single node shows the case of one disk per node. The queue's own device is a RAM disk, so that table shows
 only the competition for the cores. Three nodes on one disk store each message six times."""
 
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
