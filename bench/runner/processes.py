@@ -80,8 +80,7 @@ def cpu_s(pid: int) -> float:
 
 
 def resident_mib(pid: int) -> float:
-    pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+    return memory_mib(pid, "VmRSS")
 
 
 def memory_mib(pid: int, kind: str) -> float:
