@@ -728,6 +728,20 @@ fn node_is_ready_although_other_members_lack_some_of_its_roles() {
 }
 
 #[test]
+fn a_new_single_node_is_ready_only_with_the_commands_of_its_release() {
+    for _ in 0..5 {
+        let root = tempfile::tempdir().unwrap();
+        let node = start_core_node(root.path(), &free_address(), &[]);
+        node.wait_for_ready();
+
+        for name in node.get("/raft")["groups"].as_array().unwrap() {
+            let group = node.get(&format!("/raft/{}", name.as_str().unwrap()));
+            assert_eq!(group["version"], group["program_version"], "{name}");
+        }
+    }
+}
+
+#[test]
 fn a_clean_start_and_restart_have_no_warning() {
     let root = tempfile::tempdir().unwrap();
     let config = root.path().join("diwan.toml");

@@ -165,10 +165,16 @@ fn unready_reason(node: &PeerId, group: &GroupMetrics) -> Option<String> {
         ));
     }
 
+    // With other members, an outdated version can last for a whole rolling upgrade.
+    let is_only_member = status.configuration.members().len() == 1;
+
     match &status.leader {
         None => Some("no leader is known".to_owned()),
         Some(leader) if leader == node && !group.leading => {
             Some("the new leader is still applying entries from earlier terms".to_owned())
+        }
+        Some(_) if is_only_member && group.versions.log < group.versions.program => {
+            Some("the log is still being upgraded to the commands of this release".to_owned())
         }
         Some(_) if status.applied < status.committed => Some(format!(
             "applied {} of {} committed entries",

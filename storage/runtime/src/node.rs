@@ -83,6 +83,8 @@ pub struct Node {
     pub(crate) external_logs: RefCell<HashMap<String, Rc<dyn ExternalLog>>>,
     next_token: Cell<u64>,
     wake: Notify,
+    /// Signals that this node has started to lead a group whose command version is outdated.
+    leads_outdated_log: Rc<Notify>,
     tasks: mpsc::UnboundedSender<Task>,
     /// Snapshots offered to other members, by reader ID.
     pub(crate) snapshot_readers: RefCell<HashMap<i64, SnapshotReader>>,
@@ -143,7 +145,10 @@ impl Node {
         let peers = PeerConnections::new(workers, self.tasks.clone(), dialing);
         let _ = self.peers.set(RefCell::new(peers));
 
-        tokio::task::spawn_local(version::upgrade_log_versions(Rc::downgrade(self)));
+        tokio::task::spawn_local(version::upgrade_log_versions(
+            Rc::downgrade(self),
+            self.leads_outdated_log.clone(),
+        ));
         if let Some(filter) = self.admission.filter.clone() {
             tokio::task::spawn_local(address_filter::refresh_address_filter(
                 Rc::downgrade(self),

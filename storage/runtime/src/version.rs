@@ -4,14 +4,16 @@
 //! raises the version with a log entry, so all replicas switch at the same index.
 
 use std::collections::HashMap;
-use std::rc::Weak;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_core_timer::Backoff;
 use diwan_storage_log::provider::{Kind, Versions};
 use diwan_storage_raft::PeerId;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::node::Node;
 use crate::service::ServiceReply;
@@ -20,19 +22,20 @@ use crate::service::ServiceReply;
 /// command version as a `u32`.
 pub(crate) const VERSION_CLASS: &str = "diwan.Version";
 /// Interval between version queries while a log is below this binary's version. The interval starts
-/// shorter, so that a new log is upgraded before it is used much.
+/// shorter, so that a new log in an external store is upgraded before it is used much.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_QUERY_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout of a version query.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Upgrades the command version of the logs that this node leads, until the node stops.
-pub(crate) async fn upgrade_log_versions(node: Weak<Node>) {
+pub(crate) async fn upgrade_log_versions(node: Weak<Node>, leads_outdated_log: Rc<Notify>) {
     // The member that blocks each log's upgrade, so that the warning is logged only once.
     let mut blockers = HashMap::new();
     let mut backoff = Backoff::new(FIRST_QUERY_INTERVAL, QUERY_INTERVAL);
     loop {
-        tokio::time::sleep(backoff.next_delay()).await;
+        // A new leader does not wait, because its clients may need the newest commands at once.
+        let _ = timeout(backoff.next_delay(), leads_outdated_log.notified()).await;
 
         let Some(upgradable) = node.upgrade().map(|node| node.upgradable_logs()) else {
             return;

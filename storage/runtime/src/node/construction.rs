@@ -114,6 +114,7 @@ impl Node {
             external_logs: RefCell::default(),
             next_token: Cell::new(options.seed >> 1),
             wake: Notify::new(),
+            leads_outdated_log: Rc::default(),
             tasks,
             snapshot_readers: RefCell::new(HashMap::new()),
             next_reader: Cell::new(first_reader),

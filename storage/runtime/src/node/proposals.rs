@@ -196,6 +196,11 @@ impl Node {
         hosted.envelope_writer.begin(epoch, time, clock::now().0);
         hosted.machine.event(&LogEvent::StartLeading { epoch });
 
+        let versions = hosted.machine.versions();
+        if versions.log < versions.program {
+            self.leads_outdated_log.notify_one();
+        }
+
         if let Some(first_command) = hosted
             .machine
             .first_command(epoch, self.clock.read().wall_us)
