@@ -59,4 +59,4 @@ pub use system_roots::find_system_roots;
 pub use tls::{ClientAuth, ClientTls, Curves, Pem, ServerTls, TlsError, check_issuer, read_pem};
 pub use tls_contexts::{PeerCertificates, TlsContext, TlsContextSettings, TlsContexts};
 pub use tokio_rustls::server::TlsStream;
-pub use workers::Workers;
+pub use workers::{Workers, new_runtime};

@@ -4,7 +4,9 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::thread;
+use std::time::Duration;
 
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
@@ -15,6 +17,24 @@ type TaskFactory = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>
 /// Stack size of a worker. Decoding recurses as deeply as Hessian's nesting limit allows. Only the
 /// used part consumes memory.
 const STACK_BYTES: usize = 8 << 20;
+
+/// Time after which an idle thread for blocking work ends. Tokio gives each task to the thread that
+/// has waited longest. With its default of 10 s, a few tasks per second therefore keep all threads
+/// of a past burst alive, and each of them retains freed memory.
+const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_millis(100);
+
+/// Creates a single-threaded runtime for a process that runs for a long time.
+///
+/// # Errors
+///
+/// Fails if the process has no free file descriptors.
+pub fn new_runtime() -> io::Result<Runtime> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .enable_time()
+        .thread_keep_alive(BLOCKING_THREAD_IDLE_MAX)
+        .build()
+}
 
 /// A pool of threads, each with a single-threaded runtime. A connection stays on the worker that it
 /// started on.
@@ -122,10 +142,7 @@ impl Drop for LoadGuard {
 impl Worker {
     fn start(name: String) -> io::Result<Self> {
         let (spawn, mut to_spawn) = mpsc::unbounded_channel::<TaskFactory>();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_io()
-            .enable_time()
-            .build()?;
+        let runtime = new_runtime()?;
 
         thread::Builder::new()
             .name(name)

@@ -5,5 +5,6 @@ mod admission;
 mod bad_input;
 mod calls;
 mod opening;
+mod runtime;
 mod support;
 mod tls;

@@ -47,10 +47,7 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     rename_single_node(&settings, arguments.rename)?;
 
     // Replication runs on its own threads, so a single-threaded runtime is enough here.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(io_error("starting the async runtime"))?;
+    let runtime = diwan_core_net::new_runtime().map_err(io_error("starting the async runtime"))?;
     let banner = StartBanner::new(&settings, std::io::stdout().is_terminal());
     let process = ProcessInfo::new(
         &settings,
