@@ -467,6 +467,11 @@ fn full_disk_rejects_sends_while_consumers_continue() {
     assert_eq!(rejected.code, response::SERVICE_NOT_AVAILABLE);
     assert!(rejected.remark.unwrap().contains("disk is full"));
 
+    let status = queue
+        .node
+        .wait_for_text("GET /cluster", "the queue rejects sends");
+    assert!(status.contains("Degraded: single node"), "{status}");
+
     // Pulling, popping and acknowledging still work.
     let (pulled, body) = client.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(pulled.code, 0);
@@ -494,6 +499,9 @@ fn full_disk_rejects_sends_while_consumers_continue() {
             .call(code::SEND_MESSAGE_V2, &SEND_FIELDS, b"after")
     };
     eventually_value(|| send().0.code, |code| *code == 0);
+    queue
+        .node
+        .wait_for_text("GET /cluster", "Healthy: single node");
 }
 
 pub fn pop_fields(invisible_ms: &str) -> [(&'static str, &str); 8] {

@@ -209,11 +209,24 @@ impl Admin {
     }
 
     async fn cluster_status(&self) -> ClusterStatus {
+        let Self {
+            node,
+            monitor,
+            meta_group,
+            ..
+        } = self;
+        let running = self.roles.iter().filter_map(|role| role.running.get());
+        let role_problems = running.flat_map(|role| role.problems()).collect();
+
         match (&self.logs, self.external_logs().await) {
-            (Some(logs), Some(statuses)) => {
-                cluster::external_store_status(&self.node, &self.monitor, &logs.engine, &statuses)
-            }
-            _ => cluster::collect_cluster_status(&self.node, &self.monitor, &self.meta_group).await,
+            (Some(logs), Some(statuses)) => cluster::external_store_status(
+                node,
+                monitor,
+                &logs.engine,
+                &statuses,
+                role_problems,
+            ),
+            _ => cluster::collect_cluster_status(node, monitor, meta_group, role_problems).await,
         }
     }
 

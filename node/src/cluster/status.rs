@@ -77,6 +77,7 @@ pub(crate) async fn collect_cluster_status(
     node: &NodeHandle,
     monitor: &Monitor,
     system_group: &str,
+    role_problems: Vec<String>,
 ) -> ClusterStatus {
     let mut members = BTreeMap::<String, MemberHealth>::new();
     let mut rows = query_group_rows(node, &mut members).await;
@@ -113,6 +114,7 @@ pub(crate) async fn collect_cluster_status(
 
     problems.extend(member_health::examine_members(node, monitor, &mut members).await);
     problems.extend(monitor.settings_differences());
+    problems.extend(role_problems);
 
     let standby_names = list_standbys(&rows, monitor);
     let (standbys, standby_problems) = examine_standbys(node, monitor, &standby_names).await;
@@ -309,8 +311,10 @@ pub(crate) fn external_store_status(
     monitor: &Monitor,
     engine: &str,
     logs: &[LogStatus],
+    role_problems: Vec<String>,
 ) -> ClusterStatus {
     let mut problems = monitor.settings_differences();
+    problems.extend(role_problems);
     let damage = node.damage().into_iter().take(DAMAGE_LISTED_MAX);
     problems.extend(damage.map(|file| format!("this node has a damaged file in {file}")));
 

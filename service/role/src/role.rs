@@ -100,6 +100,12 @@ pub trait Running: Send + Sync {
     /// Adds the role's metrics to `readings`.
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()>;
 
+    /// Describes each reason for which the role rejects its clients' requests although its logs
+    /// work. The cluster's status lists them.
+    fn problems(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the status of each log's archive.
     fn archives(&self) -> Vec<(&'static str, Status)> {
         Vec::new()

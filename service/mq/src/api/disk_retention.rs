@@ -45,7 +45,7 @@ fn is_below_reserve(free: u64, reserve: u64, was_short: bool) -> bool {
 impl MessageLog {
     /// Returns whether a majority of the nodes is low on disk space, so that new messages could
     /// soon no longer be stored on a majority.
-    pub(super) fn is_majority_low_on_disk(&self) -> bool {
+    pub(crate) fn is_majority_low_on_disk(&self) -> bool {
         let is_locally_low = self.0.is_low_on_disk.load(Relaxed);
         let settings = self.settings();
         let state = self.state().lock();
