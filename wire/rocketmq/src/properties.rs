@@ -90,6 +90,11 @@ impl Properties {
         Some(&self.text[name_end + 1..end])
     }
 
+    /// Returns the ID that the producer gave the message, or an empty string if there is none.
+    pub fn unique_id(&self) -> &str {
+        self.get(key::UNIQUE_ID).unwrap_or_default()
+    }
+
     #[inline]
     fn position(&self, name: &str) -> Option<usize> {
         let mut start = 0;

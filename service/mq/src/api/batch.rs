@@ -108,7 +108,7 @@ impl BatchBuilder {
         let batch = &mut self.batch;
         let properties = &message.properties;
         let body = message.body.as_ref();
-        let id = checksum(properties.get(key::UNIQUE_ID).unwrap_or_default());
+        let id = checksum(properties.unique_id());
 
         if batch.messages.count() == 0 {
             batch.first_id = id;

@@ -3,7 +3,7 @@
 //! Only the lines for storing and delivering a message have its ID, because the other commands do
 //! not contain it. They have the position, or the queue and the offset, of a delivery.
 
-use diwan_wire_rocketmq::{Properties, key};
+use diwan_wire_rocketmq::Properties;
 use tracing::Level;
 
 use super::ChangeError;
@@ -11,13 +11,9 @@ use super::deliver::DeliveredMessage;
 use super::produce::SendResult;
 use crate::state::{Command, Name, Receipt};
 
-fn message_id(properties: &Properties) -> &str {
-    properties.get(key::UNIQUE_ID).unwrap_or_default()
-}
-
 /// Returns a message's ID for [`log_stored`], or `None` unless debug logging is on.
 pub(super) fn logged_id(properties: &Properties) -> Option<String> {
-    tracing::enabled!(Level::DEBUG).then(|| message_id(properties).to_owned())
+    tracing::enabled!(Level::DEBUG).then(|| properties.unique_id().to_owned())
 }
 
 pub(super) fn log_stored(
@@ -48,7 +44,7 @@ pub(super) fn log_stored(
 
 pub(super) fn log_delivery(group: &str, message: &DeliveredMessage) {
     tracing::debug!(
-        message_id = message_id(&message.properties),
+        message_id = message.properties.unique_id(),
         group,
         topic = %message.topic,
         queue = message.queue,

@@ -88,7 +88,7 @@ fn is_abandoned(messages: &MessageLog, half: &HalfMessageState) -> bool {
 /// Queues a check for a remoting producer. Returns false if its connection cannot accept it.
 fn send_check(messages: &MessageLog, producer: &ClientLink, message: &DeliveredMessage) -> bool {
     let offset = message.position.offset();
-    let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
+    let id = message.properties.unique_id();
     let offset_id = OffsetId {
         host: messages.store_host(),
         offset,

@@ -5,7 +5,7 @@ use diwan_storage_service_host::Service as _;
 use diwan_wire_admin::ApiError;
 use diwan_wire_admin::mq::{DeadLetterList, DeadLetterSelection, DeadLettersRemoved};
 use diwan_wire_admin::server::{ApiRequest, Reply};
-use diwan_wire_rocketmq::{OffsetId, key};
+use diwan_wire_rocketmq::OffsetId;
 
 use super::messages::{MESSAGES_PER_LOG_MAX, describe_message, paging_parameters, parse_offset_id};
 use super::permissions::{readable_group, writable_group};
@@ -204,7 +204,7 @@ async fn remove_batch(
                 .copy_record(letter.position)
                 .map_or(letter.position, |copied| copied.of),
             tag: checksum(letter.tag().unwrap_or_default()),
-            id: checksum(letter.properties.get(key::UNIQUE_ID).unwrap_or_default()),
+            id: checksum(letter.properties.unique_id()),
             after_ms: Some(0),
             times_max: u32::MAX,
             bytes: letter.message.bytes,

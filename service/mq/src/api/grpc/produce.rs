@@ -1,7 +1,6 @@
 //! The gRPC producer methods: sending messages, ending transactions and recalling delayed messages.
 
 use diwan_core_auth::Right;
-use diwan_wire_rocketmq::key;
 use diwan_wire_rocketmq::proto::{
     Code, EndTransactionRequest, Message, RecallMessageRequest, RecallMessageResponse,
     SendMessageRequest, SendMessageResponse, SendResultEntry, Status, StatusResponse,
@@ -135,7 +134,7 @@ async fn store_messages(
 
 /// Returns the parts of a message's result that do not depend on where it is stored.
 fn result_entry(messages: &MessageLog, message: &ProducedMessage) -> SendResultEntry {
-    let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
+    let id = message.properties.unique_id();
     let broker = &messages.settings().broker_name;
     let recall_handle = match message.due {
         DeliveryTime::At(due_ms) => delay::recall_handle(&message.topic, broker, due_ms, id),

@@ -108,10 +108,6 @@ fn build_message<'a>(
     }
 }
 
-fn unique_id(properties: &Properties) -> &str {
-    properties.get(key::UNIQUE_ID).unwrap_or_default()
-}
-
 /// Returns the comma-separated offset IDs. The ID is empty for a message that is not committed yet.
 fn offset_ids(peer: &ClientConnection, sent: &[SendResult]) -> String {
     let offset_of = |sent: &SendResult| sent.stored.map(|stored| stored.place.offset());
@@ -170,7 +166,7 @@ pub(super) async fn send_message(peer: &ClientConnection, request: &Request) -> 
         message.reconsume_times = 0;
     }
 
-    let id = unique_id(&message.properties);
+    let id = message.properties.unique_id();
     let storing = peer
         .messages
         .send_batch_through((&message).into(), &peer.batcher);
@@ -216,7 +212,7 @@ pub(super) async fn send_batch(peer: &ClientConnection, request: &Request) -> Ha
         }
 
         builder.push(&message);
-        ids.extend([unique_id(&message.properties), ","]);
+        ids.extend([message.properties.unique_id(), ","]);
     }
     ids.pop();
 

@@ -151,7 +151,7 @@ pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) 
         group: group.clone(),
         place: position,
         tag: checksum(message.tag().unwrap_or_default()),
-        id: checksum(message.properties.get(key::UNIQUE_ID).unwrap_or_default()),
+        id: checksum(message.properties.unique_id()),
         after_ms,
         times_max: times_max.saturating_sub(message.message.reconsume_times),
         bytes: message.message.bytes,
