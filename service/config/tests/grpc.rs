@@ -299,6 +299,23 @@ async fn all_listeners_receive_an_identical_change_notification() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn rapid_changes_are_merged_into_one_notification() {
+    let server = TestServer::start();
+    let (_client, mut stream) = server.listening_client("10.0.0.1", "").await;
+
+    tokio::join!(
+        server.publish("a=1"),
+        server.publish("a=2"),
+        server.publish("a=3")
+    );
+
+    // The probe of an idle client shows that no further notification was waiting.
+    for expected in ["ConfigChangeNotifyRequest", "ClientDetectionRequest"] {
+        assert_eq!(stream.next_push().await.unwrap().0, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn compare_and_set_creates_a_missing_configuration() {
     let server = TestServer::start();
     let (mut client, _stream) = server.listening_client("10.0.0.1", "").await;

@@ -15,6 +15,7 @@ mod publishing;
 mod reads;
 mod rejections;
 mod releases;
+mod retention;
 mod roaming_clients;
 mod simulation;
 mod transfer;
