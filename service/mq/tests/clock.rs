@@ -1,8 +1,9 @@
 //! Tests in which the wall clock is a year ahead for a while and is then corrected.
 
 use diwan_service_mq::state::{
-    Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Receipt,
+    Broker, Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Receipt,
 };
+use diwan_storage_service_host::Service as _;
 
 use crate::log::{TestLog, TestMessage, test_message};
 use crate::retention::run_expiry;
@@ -92,6 +93,12 @@ fn a_timer_keeps_its_delay_through_several_corrections() {
     assert_eq!(log.state.lock().delayed_count(), 1);
     log.advance_time(1);
     assert_eq!(log.bodies("t", 0), ["tomorrow"]);
+}
+
+/// The tests of `diwan-storage-service-host` show that a timer is at most two intervals late.
+#[test]
+fn delayed_messages_are_checked_every_10_ms() {
+    assert_eq!(Broker::TIMER_INTERVAL.as_millis(), 10);
 }
 
 fn pop_one(log: &mut TestLog) -> Vec<Delivery> {

@@ -293,6 +293,53 @@ async fn reminder_restored_from_a_snapshot_rings_without_new_commands() {
     assert_eq!(rung.unwrap().unwrap(), "tea");
 }
 
+/// The timer needs up to one interval to see an entry's time, and up to another one to see that a
+/// reminder is due.
+#[tokio::test(start_paused = true)]
+async fn a_reminder_is_never_early_and_at_most_two_timer_intervals_late() {
+    let (state, signals) = State::new(Reminders::default(), None);
+    let mut machine = state.machine();
+    machine.event(&diwan_storage_log::Event::StartLeading { epoch: 1 });
+
+    let started = tokio::time::Instant::now();
+    let machine = Arc::new(parking_lot::Mutex::new(machine));
+    let propose = proposer_fn(move |entry: Bytes, _| {
+        let response = machine.lock().apply(diwan_storage_log::Command {
+            index: 1,
+            epoch: 1,
+            time: LogTime(1_800_000_000_000_000 + started.elapsed().as_micros() as u64),
+            version: 1,
+            data: &entry,
+        });
+        Box::pin(async move { Ok(response) })
+    });
+
+    let options = host_options(state, signals, propose);
+    let (ring, mut rings) = tokio::sync::mpsc::unbounded_channel();
+    let on_effect = move |_: &Host<Reminders>, name: String| ring.send(name).unwrap();
+    let host = diwan_storage_service_host::start(options, on_effect, |()| {});
+
+    // The reminders are created, and become due, at all distances from a tick of the timer.
+    for offset_ms in 0..Reminders::TIMER_INTERVAL.as_millis() as u64 {
+        tokio::time::advance(Duration::from_millis(offset_ms)).await;
+        let name = offset_ms.to_string();
+        let after_ms = 1_000 + offset_ms;
+        let due = tokio::time::Instant::now() + Duration::from_millis(after_ms);
+
+        host.submit(Command::Remind { name, after_ms })
+            .await
+            .unwrap();
+        let rung = tokio::time::timeout(wait_timeout(), rings.recv()).await;
+        assert_eq!(rung.unwrap(), Some(offset_ms.to_string()));
+
+        let lateness = tokio::time::Instant::now().checked_duration_since(due);
+        assert!(
+            lateness.is_some_and(|lateness| lateness <= 2 * Reminders::TIMER_INTERVAL),
+            "offset {offset_ms} ms: late by {lateness:?}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn merged_batches_respect_the_size_limit() {
     let (state, signals) = State::new(Reminders::default(), None);
