@@ -1,9 +1,12 @@
 use std::fs;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Barrier};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use diwan_service_trace::store::{NanosecondRange, Retention, SpanQuery, SpanStore};
+use diwan_service_trace::store::{NanosecondRange, Retention, SpanBatch, SpanQuery, SpanStore};
 use diwan_wire_otlp::{KeyValue, Resource, ResourceSpans, Span, Status, Value, kind, status};
 
 const RETENTION: Retention = Retention {
@@ -379,6 +382,75 @@ async fn queries_still_work_while_disk_writes_fail() {
     let (_, found) =
         crate::api::request_json(&observe.admin_routes(), "GET", "/observe/v1/traces", "").await;
     assert_eq!(found[0]["service"], "shop");
+}
+
+/// A waker that blocks the waking thread from one wait at its barrier until the next.
+struct BlockingWaker(Barrier);
+
+impl Wake for BlockingWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.wait();
+        self.0.wait();
+    }
+}
+
+/// Blocks the store's writer in the report of a finished write. A wait at the returned barrier
+/// releases it.
+async fn block_writer(store: &SpanStore) -> Arc<BlockingWaker> {
+    let blocker = Arc::new(BlockingWaker(Barrier::new(2)));
+    let waker = Waker::from(blocker.clone());
+
+    // A write that has finished before its first poll ends calls no waker.
+    loop {
+        tokio::task::yield_now().await;
+        let mut write = pin!(store.add(spans_of_service("shop", vec![sample_span(1, 1, 0)])));
+        if write
+            .as_mut()
+            .poll(&mut Context::from_waker(&waker))
+            .is_pending()
+        {
+            blocker.0.wait();
+            return blocker;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_full_write_queue_causes_retries_and_queries_still_work() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open_store(directory.path());
+    let observe = diwan_service_trace::api::TraceService::new(store.clone());
+    let blocker = block_writer(&store).await;
+
+    // The queue counts the size of each request, which is a little more than 1 MiB.
+    let mut span = sample_span(2, 1, 0);
+    span.attributes = vec![KeyValue::text("padding", "x".repeat(1 << 20))];
+    let batch = SpanBatch::new(spans_of_service("shop", vec![span]));
+    let mut writes = Vec::from_iter((0..64).map(|_| Box::pin(store.add_batch(batch.clone()))));
+    for write in &mut writes {
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(write.as_mut().poll(&mut context).is_pending());
+    }
+
+    let routes = observe.otlp_http_routes();
+    let spans = spans_of_service("shop", vec![sample_span(3, 1, 0)]);
+    let body = serde_json::json!({ "resourceSpans": spans }).to_string();
+    let export = || crate::api::send_request(&routes, "POST", "/v1/traces", body.clone());
+
+    let response = tokio::time::timeout(Duration::from_secs(60), export())
+        .await
+        .unwrap();
+    assert_eq!(response.status(), 503);
+    assert_eq!(response.headers()["retry-after"], "2");
+    assert_eq!(store.counters().busy.load(Relaxed), 1);
+    assert_eq!(store.find_traces(&SpanQuery::default()).len(), 1);
+
+    // The queued requests are stored, and so is the retry.
+    blocker.0.wait();
+    for write in writes {
+        write.await.unwrap();
+    }
+    assert_eq!(export().await.status(), 200);
 }
 
 /// Spans from the future, year-long spans and spans without a parent are found and appear in their

@@ -1,7 +1,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::mpsc;
+use std::task::{Context, Poll, Waker};
 
 use diwan_core_promql::{Matcher, Operator, Query};
 use diwan_storage_tsdb::{Cursor as _, Options, Selection, Store, StoreError};
@@ -561,4 +563,38 @@ async fn each_delta_is_added_once_and_follows_a_baseline() {
     append_delta(&store, (500, 510), 3.0, true).await;
     let (series, _) = read_series_values(&store, &select_all());
     assert_eq!(series["a{}"], [0.0, 5.0, 7.0, 8.0, 8.0, 11.0]);
+}
+
+#[tokio::test]
+async fn appends_are_rejected_while_128_mib_wait_for_the_writer() {
+    let directory = tempfile::tempdir().unwrap();
+    // The tap blocks the writer until the sender is dropped.
+    let (release, released) = mpsc::channel::<()>();
+    let tap = Box::new(move |_: &Batch| released.recv().unwrap_or_default());
+    let store = Store::open(test_options(directory.path()), Some(tap)).unwrap();
+
+    // Descriptions fill the queue as samples do, but take no time to store.
+    let mut batch = Batch::default();
+    let text = "x".repeat(500);
+    while batch.bytes() < 1 << 20 {
+        batch.describe(&text, "gauge", &text, &text);
+    }
+
+    let mut context = Context::from_waker(Waker::noop());
+    let mut appends = Vec::new();
+    for _ in 0..(128 << 20) / batch.bytes() {
+        let mut append = Box::pin(store.append(batch.clone(), START));
+        assert!(append.as_mut().poll(&mut context).is_pending());
+        appends.push(append);
+    }
+
+    let rejected = pin!(store.append(batch.clone(), START)).poll(&mut context);
+    assert!(matches!(rejected, Poll::Ready(Err(StoreError::Busy))));
+
+    // The queued batches are stored, and so is the retry.
+    drop(release);
+    for append in appends {
+        append.await.unwrap();
+    }
+    store.append(batch, START).await.unwrap();
 }
