@@ -52,3 +52,28 @@ fn scenario_files_produce_their_expected_output() {
         mismatches.join("\n")
     );
 }
+
+/// The timeout is the default of a node's `raft.election_timeout_ms`. Each message takes 10 ms, so
+/// split votes, which need another timeout, are more frequent than on a real network.
+#[test]
+fn a_crashed_leader_is_usually_replaced_within_a_second() {
+    let mut slow_seeds = Vec::new();
+    for seed in 0..200 {
+        let mut world = TestCluster::default();
+        world.run_command(&format!("group 1,2,3 timeout=400 seed={seed}"));
+        world.run_command("campaign 1");
+        let output = world.run_command("run 500");
+        assert!(output.contains(" 1 leads term"), "seed {seed}: {output}");
+
+        // A member reports that it leads once it has committed an entry of its own term.
+        world.run_command("crash 1");
+        if !world.run_command("run 1000").contains("leads term") {
+            slow_seeds.push(seed);
+            let output = world.run_command("run 4000");
+            assert!(output.contains("leads term"), "seed {seed}: {output}");
+        }
+        assert_eq!(world.violation, None, "seed {seed}");
+    }
+
+    assert!(slow_seeds.len() <= 10, "slow seeds: {slow_seeds:?}");
+}

@@ -621,7 +621,7 @@ impl TestCluster {
     }
 }
 
-/// Applies an option, which is either `lease` or a limit written as `name=value`.
+/// Applies an option, which is either `lease` or a number written as `name=value`.
 fn apply_option(config: &mut Config, option: &str) {
     let Some((name, value)) = option.split_once('=') else {
         assert_eq!(option, "lease");
@@ -638,6 +638,11 @@ fn apply_option(config: &mut Config, option: &str) {
         "inflight" => config.inflight_messages_max = value,
         "margin" => config.catch_up_margin = value as u64,
         "reads" => config.reads_max = value,
+        "seed" => config.seed += value as u64 * 10_000,
+        "timeout" => {
+            let timeout = std::time::Duration::from_millis(value as u64);
+            *config = config.clone().with_election_timeout(timeout);
+        }
         "uncommitted" => config.uncommitted_bytes_max = value,
         other => panic!("no option {other}"),
     }
