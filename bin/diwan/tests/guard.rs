@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use diwan_app_guard::{Call, Decision, Entry, Guard};
 use diwan_testkit::{
-    Cluster, Node, decode_output, eventually, eventually_value, free_address, raw_http_request,
-    wait_for_leader, wait_for_listener, wait_timeout,
+    Cluster, Node, decode_output, eventually, eventually_value, free_address, free_host,
+    raw_http_request, wait_for_leader, wait_for_listener, wait_timeout,
 };
 
+use crate::clocks::ShiftableClock;
 use crate::support::{disable_roles_except, diwan, node_builder, start_node_with_all_roles};
 
 /// A node that runs only the token server.
@@ -152,6 +153,47 @@ fn a_per_client_threshold_counts_the_clients_of_all_nodes() {
         || request_tokens(&mut leader_client, 7, 10),
         |status| *status == diwan_wire_sentinel::Status::Ok,
     );
+}
+
+#[test]
+fn a_change_of_the_wall_clock_does_not_renew_the_window_of_a_cluster_rule() {
+    use diwan_wire_sentinel::Status;
+
+    let root = tempfile::tempdir().unwrap();
+    let clock = ShiftableClock::new(root.path());
+    let node = node_builder()
+        .program(clock.program())
+        .args(disable_roles_except(&["quota"]))
+        .start_on_host(&root.path().join("data"), &free_host());
+
+    // This rule grants one token per hour. With a single bucket, a new leader does not wait for it.
+    // URL-encoded: `[{"resource":"r","count":1,"clusterMode":true,"clusterConfig":{"flowId":7,
+    // "thresholdType":1,"sampleCount":1,"windowIntervalMs":3600000}}]`.
+    let rule = "%5B%7B%22resource%22%3A%22r%22%2C%22count%22%3A1%2C%22clusterMode%22%3Atrue%2C%22clusterConfig%22%3A%7B%22flowId%22%3A7%2C%22thresholdType%22%3A1%2C%22sampleCount%22%3A1%2C%22windowIntervalMs%22%3A3600000%7D%7D%5D";
+    let request = format!("GET /cluster/server/modifyFlowRules?namespace=shop&data={rule}");
+    let commands = format!("{}:8719", node.host);
+    eventually_value(
+        || raw_http_request(&commands, &request, "Host: localhost\r\n", ""),
+        |response| matches!(response, Some((200, body)) if body == "success"),
+    );
+
+    let mut client = connect_token_client(&node, "shop");
+    let mut is_granted = || {
+        let is_decided = |status: &Status| matches!(status, Status::Ok | Status::Blocked);
+        eventually_value(|| request_tokens(&mut client, 7, 1), is_decided) == Status::Ok
+    };
+    assert!(is_granted());
+
+    let mut granting_shifts = Vec::new();
+    for hours in [2, 4, 6, -2, -4, 0] {
+        clock.shift(hours * 3_600);
+        if is_granted() {
+            granting_shifts.push(hours);
+        }
+    }
+
+    // The window may really end once during the test.
+    assert!(granting_shifts.len() <= 1, "{granting_shifts:?}");
 }
 
 #[test]
