@@ -1,5 +1,6 @@
 //! Detection and repair of corrupt and missing files, on nodes and in backups.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -53,6 +54,39 @@ fn flip_middle_bit(path: &Path) {
 
 fn delete_file(path: &Path) {
     fs::remove_file(path).unwrap();
+}
+
+/// Returns the content of each file below `directory`, and `None` for each subdirectory.
+fn read_tree(directory: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+    let mut tree = BTreeMap::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            tree.extend(read_tree(&path));
+            tree.insert(path, None);
+        } else {
+            let content = fs::read(&path).unwrap();
+            tree.insert(path, Some(content));
+        }
+    }
+    tree
+}
+
+/// Starts a node on the data directory of `stopped`, and asserts that it exits with `code` and
+/// modifies no data there. Returns its log.
+#[track_caller]
+fn assert_rejected_unmodified(builder: NodeBuilder, stopped: &Node, code: i32) -> String {
+    let before = read_tree(&stopped.data);
+    let mut rejected = builder.start_on_host(&stopped.data, &stopped.host);
+    assert_eq!(rejected.wait_for_exit().code(), Some(code));
+
+    let after = read_tree(&stopped.data);
+    for path in before.keys().chain(after.keys()) {
+        // A half-allocated segment has no records, and is deleted before the log is read.
+        let is_unchanged = before.get(path) == after.get(path) || path.ends_with("wal/unfinished");
+        assert!(is_unchanged, "{} was modified", path.display());
+    }
+    rejected.log()
 }
 
 fn compacted_index(node: &Node, log: &str) -> u64 {
@@ -346,8 +380,22 @@ fn a_corrupt_last_write_is_not_taken_for_a_torn_one() {
 
     flip_first_release(&node.data.join("wal/00000001.segment"));
 
-    let mut rejected = single_role_builder("config", 0).start_on_host(&node.data, &node.host);
-    assert_eq!(rejected.wait_for_exit().code(), Some(7));
+    assert_rejected_unmodified(single_role_builder("config", 0), &node, 7);
+}
+
+#[test]
+fn a_directory_of_another_node_or_release_is_not_modified() {
+    let root = tempfile::tempdir().unwrap();
+    let builder = || single_role_builder("config", 0).env("DIWAN__WAL__SEGMENT_BYTES", 16 << 20);
+    let mut node = start_on_free_host(root.path(), builder());
+    node.wait_for_ready();
+    node.kill();
+
+    let other_name = format!("{}:8702", node.host);
+    assert_rejected_unmodified(builder().args(["--node", &other_name]), &node, 4);
+
+    fs::write(node.data.join("node"), "diwan 99\n").unwrap();
+    assert_rejected_unmodified(builder(), &node, 5);
 }
 
 #[test]
@@ -392,9 +440,11 @@ fn damage_to_the_log_and_the_identity_is_never_silent() {
     node.kill();
 
     let assert_rejected = |reason: &str| {
-        let mut rejected = single_role_builder("config", 1).start_on_host(&node.data, &node.host);
-        assert_eq!(rejected.wait_for_exit().code(), Some(7));
-        assert!(rejected.log().contains(reason) && rejected.log().contains("diwan cluster remove"));
+        let logged = assert_rejected_unmodified(single_role_builder("config", 1), &node, 7);
+        assert!(
+            logged.contains(reason) && logged.contains("diwan cluster remove"),
+            "{logged}"
+        );
     };
     assert_rejected("no valid batch");
 
