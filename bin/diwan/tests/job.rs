@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::job_executor::{Executor, call_executor_api, read_request, register_executor};
+use crate::log_level::{CONTENT, assert_content_is_not_logged, wait_for_step};
 use crate::support::{diwan, start_node, start_node_with_all_roles};
 
 pub const TOKEN: &str = "secret";
@@ -487,6 +488,33 @@ fn a_copy_of_a_job_from_xxl_job_is_retried_after_a_kill() {
     let runs = server.fetch_runs("copy");
     assert_eq!(runs[0]["state"], "KILLED");
     assert_eq!(runs[1]["attempt"], 2);
+}
+
+#[test]
+fn debug_lines_have_the_id_of_a_run_but_not_its_parameters() {
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let server = SchedulerNode::start(root.path(), &id, &id);
+    server.wait_for_api();
+    let executor = Executor::start(&[&server]);
+    server
+        .node
+        .cli_ok(&["log", "level", "info,diwan_service_job=debug"]);
+
+    server.job_cli_ok(&["add", "interest", "--app", "bank", "--handler", "interest"]);
+    let run = server.job_cli_ok(&["run", "interest", "--params", CONTENT]);
+    let run: u64 = run.trim().strip_prefix("run ").unwrap().parse().unwrap();
+
+    for step in [
+        "queued a run",
+        "offered a run",
+        "received the result",
+        "a run ended",
+    ] {
+        wait_for_step(&server.node, step, &format!("run={run}"));
+    }
+    assert_eq!(executor.runs.lock()[&run].1, CONTENT);
+    assert_content_is_not_logged(&server.node);
 }
 
 #[test]

@@ -72,7 +72,7 @@ impl SeataClient {
         response
     }
 
-    fn register_resource_manager(&mut self, resource_ids: &str) {
+    pub fn register_resource_manager(&mut self, resource_ids: &str) {
         self.register_resource_manager_of("app", resource_ids);
     }
 
@@ -126,7 +126,7 @@ impl SeataClient {
     }
 
     /// Waits for the commit of a branch and reports success. Returns the branch's ID.
-    fn commit_next_branch(&mut self) -> i64 {
+    pub fn commit_next_branch(&mut self) -> i64 {
         let (_, request_id, request) = self.receive().unwrap();
         let Message::BranchCommit(end) = request else {
             panic!("{request:?}");
