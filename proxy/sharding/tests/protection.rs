@@ -1,6 +1,8 @@
 //! Tests of encrypted and masked columns.
 
-use diwan_proxy_sharding::{Column, Context, Options, Planner, Rules, Value, ValueRule};
+use diwan_proxy_sharding::{
+    Column, Context, FragmentRows, Options, Planner, Rules, Value, ValueRule,
+};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
@@ -126,6 +128,36 @@ fn ciphertexts_equal_those_of_shardingsphere() {
 
     // A stored value that is not a ciphertext is an error.
     assert!(rule.apply(b"hello").is_err());
+}
+
+#[test]
+fn a_federated_join_copies_only_stored_values_and_sends_no_key() {
+    let planner = shop_planner(COLUMN, MASK);
+    let context = Context::default();
+    let sql =
+        b"SELECT a.secret FROM person a JOIN person b ON b.id = a.id + 1 WHERE b.secret = 'hello'";
+    let protected = planner.protect(sql, &[], &context).unwrap().unwrap();
+    let stored_sql = protected.statement.unwrap().sql;
+    let federation = planner.federate(&stored_sql, &[], &context, true);
+    let federation = federation.unwrap().unwrap();
+
+    let mut statements = vec![String::from_utf8_lossy(&federation.query.sql)];
+    for fragment in &federation.fragments {
+        let FragmentRows::Table { query, .. } = &fragment.rows else {
+            panic!("{fragment:?}");
+        };
+        statements.push(String::from_utf8_lossy(&fragment.create.sql));
+        statements.push(String::from_utf8_lossy(&query.sql));
+    }
+
+    // The servers select the ciphertext and compare the hash. They decrypt nothing.
+    let sent = statements.join("\n").to_lowercase();
+    for stored in ["secret_cipher", "4d26e140ab858ac95cad9d46753b3d50"] {
+        assert!(sent.contains(stored), "{sent}");
+    }
+    for hidden in ["example-key", "hello", "decrypt"] {
+        assert!(!sent.contains(hidden), "{sent}");
+    }
 }
 
 #[test]
