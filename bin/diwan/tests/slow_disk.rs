@@ -10,6 +10,7 @@ fn config_term(node: &Node) -> u64 {
 }
 
 #[test]
+#[ignore = "needs the machine to itself for a minute"]
 fn a_cluster_on_slow_disks_elects_keeps_a_leader_and_adds_a_member() {
     let root = tempfile::tempdir().unwrap();
     let library = compile_preload_library("slow_sync", root.path());

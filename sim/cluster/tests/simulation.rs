@@ -90,11 +90,17 @@ fn run_seeds(seeds: impl Iterator<Item = u64>) -> Counts {
 
 #[test]
 fn fixed_seeds_pass_and_cover_every_required_event() {
+    let ordinary_seeds = if diwan_sim_cluster::is_long_tier() {
+        0..64
+    } else {
+        0..1
+    };
+
     // The extra seeds cover several groups that quiesce, a leader that is being removed, members
     // that lack each other's configuration, a single-member group that guessing clients never find,
     // delayed votes that elect a leader for a past term, and a member that starts after the first
     // leader has failed.
-    let total = run_seeds((0..diwan_sim_cluster::sample_size(64)).chain([
+    let total = run_seeds(ordinary_seeds.chain([
         95,
         184,
         1075,

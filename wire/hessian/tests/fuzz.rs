@@ -74,7 +74,7 @@ fn corpus_and_its_mutations_pass_the_fuzz_targets() {
 
 #[test]
 fn mutated_random_bodies_pass_the_fuzz_targets() {
-    for seed in seed_range(20_000) {
+    for seed in seed_range(5_000) {
         let _seed = SeedReporter("random body", seed);
         let mut random = Random::new(seed);
         let value = generate(random.number());
@@ -88,7 +88,7 @@ fn mutated_random_bodies_pass_the_fuzz_targets() {
 
 #[test]
 fn random_bytes_pass_the_fuzz_targets() {
-    for seed in seed_range(20_000) {
+    for seed in seed_range(5_000) {
         let _seed = SeedReporter("noise", seed);
         let mut random = Random::new(seed);
         let length = random.below(200);

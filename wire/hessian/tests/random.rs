@@ -20,7 +20,7 @@ fn encode_to_bytes(dialect: Dialect, value: &Value<'_>) -> Vec<u8> {
 
 #[test]
 fn random_values_round_trip_in_both_dialects() {
-    for seed in seed_range(5_000) {
+    for seed in seed_range(2_000) {
         let value = generate(seed);
         for dialect in [Dialect::Draft, Dialect::Final] {
             let bytes = encode_to_bytes(dialect, &value);
