@@ -10,7 +10,9 @@ use serde_json::Value;
 
 use crate::mq::{QueueNode, SEND_FIELDS, pull_fields, start_queue_with};
 use crate::mq_groups::{override_fields, send_message};
+use crate::mq_segments::segment_files;
 use crate::support::remoting::Client;
+use crate::support::{compile_preload_library, diwan};
 
 const SEGMENT_BYTES: u64 = 16 << 20;
 
@@ -168,6 +170,33 @@ fn a_group_reads_sealed_messages_no_faster_than_the_replay_limit() {
         started.elapsed()
     };
     eventually_value(time_three_pulls, |time| *time >= Duration::from_secs(1));
+}
+
+#[test]
+fn producers_wait_while_sealing_is_behind() {
+    const MESSAGE_BYTES: u64 = 1 << 20;
+
+    let root = tempfile::tempdir().unwrap();
+    let settings = format!("reserve_mb = 1\n[wal]\nsegment_bytes = {SEGMENT_BYTES}\n");
+    let mut queue = start_queue_with(root.path(), &settings);
+    queue.wait_for_current_version();
+
+    let mut program = diwan();
+    let library = compile_preload_library("slow_sealing", root.path());
+    program.env("LD_PRELOAD", library);
+    queue.node.restart_with(program);
+    queue.node.wait_for_ok("GET /mq/v1/topics", "");
+
+    let mut client = queue.connect();
+    let body = vec![7; MESSAGE_BYTES as usize];
+    for sent_bytes in (MESSAGE_BYTES..=8 * SEGMENT_BYTES).step_by(body.len()) {
+        send_message(&mut client, &[("b", "busy"), ("i", "")], &body);
+
+        let files = segment_files(&queue.node).into_iter();
+        let sealed_bytes = files.map(|file| file.metadata().unwrap().len()).sum();
+        let backlog_bytes = sent_bytes.saturating_sub(sealed_bytes);
+        assert!(backlog_bytes <= 4 * SEGMENT_BYTES, "{backlog_bytes} bytes");
+    }
 }
 
 #[test]

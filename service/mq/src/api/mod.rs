@@ -225,6 +225,7 @@ struct MessageLogState {
     readers: readers::ReadLimits,
     replay_budget: Option<replay_budget::ReplayBudget>,
     usage: storage::SharedUsage,
+    throttle: Arc<storage::SendThrottle>,
     /// Starts the next review of the objects in the tier early.
     review_requested: tokio::sync::Notify,
     statistics: statistics::Statistics,
@@ -293,6 +294,7 @@ impl MessageLog {
             cache: FifoCache::new(deliver::CACHE_BYTES),
             readers: readers::ReadLimits::default(),
             usage: Mutex::default(),
+            throttle: Arc::default(),
             review_requested: tokio::sync::Notify::new(),
             statistics: statistics::Statistics::default(),
             filters: filter::FilterCounters::default(),

@@ -99,6 +99,8 @@ impl MessageLog {
         let result = if self.is_majority_low_on_disk() {
             Err(Rejection::DiskFull.into())
         } else {
+            let entry_bytes = batch.messages.as_bytes().len() as u64;
+            self.0.throttle.admit(entry_bytes, started).await;
             self.store_messages(batch, log).await
         };
         debug_log::log_stored(&topic, &logged_ids, &result);

@@ -187,6 +187,11 @@ fn collect_storage_readings(logs: &[MessageLog], readings: &Readings) {
             u64::from(logs.iter().any(|log| log.disk_usage().is_sealing_failing)),
         ),
         (
+            "diwan_mq_sends_delayed_total",
+            "Send requests that waited because this node's sealing was behind",
+            sum(&MessageLog::delayed_send_count),
+        ),
+        (
             "diwan_mq_tier_failing",
             "1 if this node's last attempt to upload, check or delete a segment in mq.tier failed, otherwise 0",
             u64::from(

@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 
-/// Size of one write.
-const PART_BYTES: usize = 256 << 10;
+/// Size of one write with [`Pace::Fast`].
+const PART_BYTES: usize = 1 << 20;
+/// Size of one write with [`Pace::Gentle`].
+const GENTLE_PART_BYTES: usize = 256 << 10;
 /// Alignment of the memory, the offset and the size that direct I/O needs.
 const ALIGNMENT: usize = 4 << 10;
 /// Number of bytes after which the file is synced with [`Pace::Fast`].
@@ -36,6 +38,8 @@ pub(super) struct PacedFileWriter {
     /// Padding up to `start`, and then the bytes of the current part. It is never reallocated.
     buffer: Vec<u8>,
     start: usize,
+    /// Size of the current part when it is complete.
+    part_bytes: usize,
     unsynced_bytes: usize,
 }
 
@@ -46,15 +50,17 @@ impl PacedFileWriter {
         let start = buffer.as_ptr().align_offset(ALIGNMENT);
         buffer.resize(start, 0);
 
+        let (gentle_time, part_bytes) = match pace {
+            Pace::Gentle => (GENTLE_TIME_MAX, GENTLE_PART_BYTES),
+            Pace::Fast => (Duration::ZERO, PART_BYTES),
+        };
         let mut writer = Self {
             file,
-            gentle_until: match pace {
-                Pace::Gentle => Instant::now() + GENTLE_TIME_MAX,
-                Pace::Fast => Instant::now(),
-            },
+            gentle_until: Instant::now() + gentle_time,
             is_direct: false,
             buffer,
             start,
+            part_bytes,
             unsynced_bytes: 0,
         };
         // Some file systems have no direct I/O.
@@ -106,6 +112,8 @@ impl PacedFileWriter {
 
         if is_gentle {
             std::thread::sleep(started.elapsed());
+        } else {
+            self.part_bytes = PART_BYTES;
         }
         Ok(())
     }
@@ -113,11 +121,11 @@ impl PacedFileWriter {
 
 impl Write for PacedFileWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let end = self.start + PART_BYTES;
-        if self.buffer.len() == end {
+        if self.buffer.len() == self.start + self.part_bytes {
             self.write_part()?;
         }
 
+        let end = self.start + self.part_bytes;
         let count = bytes.len().min(end - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..count]);
         Ok(count)
@@ -141,7 +149,7 @@ mod tests {
         let path = directory.path().join("segment");
 
         for (is_direct, pace) in [(true, Pace::Fast), (false, Pace::Gentle)] {
-            for size in [0, 1, ALIGNMENT, PART_BYTES, 9 * PART_BYTES + 7] {
+            for size in [0, 1, ALIGNMENT, PART_BYTES, 3 * PART_BYTES + 7] {
                 let content: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
                 let mut writer = PacedFileWriter::new(File::create(&path).unwrap(), pace);
                 if !is_direct {

@@ -4,6 +4,7 @@ mod collect;
 mod plan;
 mod review;
 mod seal;
+mod throttle;
 
 use std::io;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use super::MessageLog;
 use crate::segment::{ErrorCounts, ReviewFindings};
 
 pub(crate) use review::TIER_GRACE_HOURS_DEFAULT;
+pub(super) use throttle::SendThrottle;
 
 /// The interval at which a failed step is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -58,6 +60,11 @@ impl MessageLog {
     /// Returns the counters of failed reads of segments.
     pub fn segment_errors(&self) -> &ErrorCounts {
         self.0.store.errors()
+    }
+
+    /// Returns the number of send requests that have waited for sealing.
+    pub fn delayed_send_count(&self) -> u64 {
+        self.0.throttle.delayed_send_count()
     }
 
     fn lock_usage(&self) -> MutexGuard<'_, StorageUsage> {

@@ -37,6 +37,12 @@ impl MessageLog {
         }
     }
 
+    /// Returns the size at which this log is sealed. All logs of the queue share the files of the
+    /// write-ahead log.
+    fn seal_bytes(&self) -> u64 {
+        self.settings().segment_bytes / self.all_logs().len() as u64
+    }
+
     /// Requests the next snapshot or seal if one is due. Returns the pause before the next step.
     async fn seal_or_snapshot_if_due(&self, progress: &mut SealingProgress) -> Duration {
         self.lock_usage().is_sealing_failing = false;
@@ -67,8 +73,7 @@ impl MessageLog {
                 sealed: sealed_index,
                 newest: newest_index,
                 bytes: &|range| self.0.log.disk_bytes(range),
-                // All logs of the queue share the files of the write-ahead log.
-                segment_bytes: self.settings().segment_bytes / self.all_logs().len() as u64,
+                segment_bytes: self.seal_bytes(),
                 is_leader: self.is_leader(),
                 is_low_on_disk: self.low_disk_status().0,
             };
@@ -118,6 +123,7 @@ impl MessageLog {
 
         self.lock_usage().is_sealing_failing = result.is_err();
         if let Err(error) = result {
+            self.0.throttle.lift();
             let segment = segment.last;
             tracing::warn!(%error, segment, "cannot write a segment of the queue; its messages stay in the log");
             return RETRY_INTERVAL;
@@ -136,6 +142,10 @@ impl MessageLog {
             return Ok(());
         };
 
+        let throttle = self.0.throttle.clone();
+        let backlog_bytes = log.disk_bytes(segment.first..state.last_applied_index() + 1);
+        throttle.start_segment(backlog_bytes, self.seal_bytes());
+
         run_blocking(move || {
             // The log may start after the segment's first entry. That is harmless unless a retained
             // message is in the missing part.
@@ -151,6 +161,10 @@ impl MessageLog {
             // Entries that are not commands, such as changes of membership, are skipped.
             let entries = (first..=segment.last).filter_map(|index| {
                 let entry = log.read(index).transpose()?;
+                if let Ok((_, data)) = &entry {
+                    throttle.record_sealed(data.len() as u64);
+                }
+
                 // The log's time is in microseconds.
                 Some(entry.map(|(time, data)| LogEntry {
                     index,
