@@ -104,11 +104,17 @@ impl Fields {
         non_empty
     }
 
+    /// Reserves enough memory for a typical send request and for its response.
+    fn with_typical_capacity() -> Self {
+        Self {
+            text: String::with_capacity(256),
+            ends: Vec::with_capacity(16),
+        }
+    }
+
     fn push(&mut self, name: &str, value: &str) {
         if self.ends.is_empty() {
-            // This is enough for a typical send request and for its response.
-            self.text.reserve(256);
-            self.ends.reserve(16);
+            *self = Self::with_typical_capacity();
         }
         self.text.push_str(name);
         let end = self.text.len();
@@ -253,7 +259,7 @@ impl<'de> Deserialize<'de> for Fields {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
-                let mut fields = Fields::default();
+                let mut fields = Fields::with_typical_capacity();
                 let text = &mut fields.text;
                 let mut start = 0;
                 while map.next_key_seed(AppendToString(text))?.is_some() {
