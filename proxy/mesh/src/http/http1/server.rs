@@ -101,8 +101,13 @@ pub(in crate::http) async fn serve_connection(caller: Rc<Caller>, socket: Socket
             }
             Err(StopReason::Reject(error)) => break connection.reject(&caller, error).await,
         };
-        // The future is boxed so that an idle connection stays small.
-        if !Box::pin(connection.serve_request(&caller, request)).await {
+        // The future is boxed so that an idle connection stays small. Unlike `Box::pin`, this
+        // builds it in place, which saves copying 5 KiB.
+        let serving = Box::write(
+            Box::new_uninit(),
+            connection.serve_request(&caller, request),
+        );
+        if !Box::into_pin(serving).await {
             break CloseReason::Peer;
         }
     };

@@ -80,12 +80,11 @@ impl Wire {
         } else {
             framing
         });
-        length.map(|length| {
-            if length == 0 {
-                Body::default()
-            } else {
-                Body::full(input.split_to(length as usize))
-            }
+        length.map(|length| match length as usize {
+            0 => Body::default(),
+            // Splitting would allocate a reference count.
+            length if length == input.len() => Body::full(std::mem::take(input)),
+            length => Body::full(input.split_to(length)),
         })
     }
 
