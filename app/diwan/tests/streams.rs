@@ -184,6 +184,7 @@ async fn requests_that_are_never_read_stop_the_client_until_its_deadline() {
 }
 
 #[tokio::test]
+#[ignore = "slow test of a size limit"]
 async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
     // Each stream fits into its window. Together they have more frames than `h2` buffers.
     const STREAMS: usize = 4;

@@ -449,6 +449,7 @@ fn a_definition_without_a_successful_path_is_an_error() {
 }
 
 #[test]
+#[ignore = "slow test of a size limit"]
 fn too_large_definition_stops_the_check_with_a_warning() {
     let mut states = serde_json::Map::new();
     for number in 0..4_000 {

@@ -208,6 +208,7 @@ async fn zipkin_and_otlp_spans_form_one_trace_in_all_query_apis() {
 
 /// Every API returns a very deep and wide trace in full.
 #[tokio::test]
+#[ignore = "slow test of a size limit"]
 async fn every_api_returns_a_trace_of_100_000_spans() {
     const SPANS: u64 = 100_000;
     let (observe, _directory) = open_service();

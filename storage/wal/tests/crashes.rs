@@ -2,7 +2,7 @@
 //! others must survive.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
-use diwan_sim_cluster::{Random, SimDisk};
+use diwan_sim_cluster::{Random, SimDisk, is_long_tier};
 use diwan_storage_wal::{Batch, Error, Wal};
 use proptest::prelude::*;
 
@@ -152,6 +152,9 @@ fn run_with_crashes(
 
 #[test]
 fn synced_batches_survive_a_power_failure_at_every_point() {
+    // Only the long tier has time for every point.
+    let stride = if is_long_tier() { 1 } else { 5 };
+
     let mut random = Random::new(11);
     for interruption in [
         Interruption::PowerLoss,
@@ -162,7 +165,7 @@ fn synced_batches_survive_a_power_failure_at_every_point() {
         let script = random_script(&mut random, 200, 3);
 
         let mut totals = EventCounts::default();
-        for operations in 0.. {
+        for operations in (0..).step_by(stride) {
             let counts = run_with_crashes(&script, operations, operations, interruption);
             totals.add(counts);
             if counts.runs == 1 && operations > 40 {

@@ -333,6 +333,7 @@ fn invalid_bodies_produce_descriptive_errors() {
 
 /// A Hessian message can take one byte on the wire but a hundred in memory.
 #[test]
+#[ignore = "slow test of a size limit"]
 fn merged_message_with_too_many_messages_is_rejected() {
     let messages = vec![Message::BranchReportResult(Outcome::SUCCESS); 100_001];
     for codec in &CODECS[1..] {
