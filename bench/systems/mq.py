@@ -76,13 +76,17 @@ def measure_full_node(run: Run) -> Figures:
     with run.scope():
         node = run.start_node(["mq"])
         send(run, node, *options(fill=run.size(10_000_000, quick=20_000), queues=1000, batch=256))
-        figures = {in_case(case, MEMORY): resident_mib(node.pid)}
+        figures = {Figure(f"{case}: memory at the end of the load", "MiB"): resident_mib(node.pid)}
 
         node.kill()
         started = time.monotonic()
         node.spawn()
         send(run, node, "--until-served")
-        return figures | {Figure(f"{case}: time from a start after `kill -9` to the first write", "ms"): (time.monotonic() - started) * 1000}
+        figures[Figure(f"{case}: time from a start after `kill -9` to the first write", "ms")] = (time.monotonic() - started) * 1000
+
+        # The node seals the rest of the log meanwhile.
+        time.sleep(run.size(10, quick=1))
+        return figures | {Figure(f"{case}: memory 10 s after that start", "MiB"): resident_mib(node.pid)}
 
 
 def measure(run: Run) -> None:
