@@ -185,6 +185,7 @@ fn producers_wait_while_sealing_is_behind() {
     let library = compile_preload_library("slow_sealing", root.path());
     program.env("LD_PRELOAD", library);
     queue.node.restart_with(program);
+    queue.node.wait_for_ready();
     queue.node.wait_for_ok("GET /mq/v1/topics", "");
 
     let mut client = queue.connect();
