@@ -16,6 +16,8 @@ of all three. For the failover, Diwan has the election timeout of its node, 400 
 write is bounded by three concurrent `fdatasync` calls and two round trips. The last two tables measure libraries in one process."""
 
 JRAFT = INTEROP / "jraft/jraft"
+# Bolt's default queue holds 600 requests, so JRaft would reject some of 1,024.
+JRAFT_NODE = ["env", "JAVA_OPTS=-Xms1g -Xmx1g -Dbolt.tp.queue=10000", JRAFT, "node"]
 # The name of each case, the size of its values, its requests in flight, and further options.
 CASES = [
     ("Write of 16 B", 16, 1, []),
@@ -99,11 +101,11 @@ def measure_snapshot_pauses(run: Run) -> Figures:
 
 def measure(run: Run) -> None:
     with run.scope():
-        groups = {DIWAN: start_group(run, run.program("kv")), "JRaft": start_group(run, JRAFT, "node")}
+        groups = {DIWAN: start_group(run, run.program("kv")), "JRaft": start_group(run, *JRAFT_NODE)}
         run.compare("Operations", {product: partial(measure_operations, run, group) for product, group in groups.items()}, jvms=["JRaft"])
 
     own = partial(measure_failover, run, run.program("kv"), "--election-timeout-ms", 400)
-    run.compare("Elections", {DIWAN: own, "JRaft": partial(measure_failover, run, JRAFT, "node")})
+    run.compare("Elections", {DIWAN: own, "JRaft": partial(measure_failover, run, *JRAFT_NODE)})
 
     run.compare("Write-ahead log", {DIWAN: partial(measure_log, run)})
     run.compare("Pause of commands for a snapshot", {DIWAN: partial(measure_snapshot_pauses, run)})
