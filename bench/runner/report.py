@@ -58,7 +58,7 @@ def format_table(table: Table) -> str:
 def format_results(system: str, method: str, results: Results) -> str:
     conditions = results.conditions
     origin = (
-        f"`bench/run {system}` measured commit {conditions.commit} with the profile `{conditions.profile}` on {conditions.date}. "
+        f"`bench/run {system}` measured commit {conditions.commit} with the profile `{conditions.profile}`. "
         f"Rounds: {conditions.rounds}. Machine: {conditions.hardware}; {conditions.software}. "
         f"The hypervisor withheld {results.stolen_share:.0%} of the CPU time."
     )

@@ -12,8 +12,9 @@ from runner.results import DIWAN, Figure, Figures
 from testkit import TIMEOUT_S, Server, eventually, free_ports
 
 METHOD = """Compared with JRaft 1.3.15. Each product runs a key-value store in three processes on one disk, and the CPU time is the sum
-of all three. For the failover, Diwan has the election timeout of its node, 400 ms, and JRaft has its default of 1 s. A single
-write is bounded by three concurrent `fdatasync` calls and two round trips. The last two tables measure libraries in one process."""
+of all three. JRaft's queue of requests is enlarged, so that it rejects none. For the failover, Diwan has the election timeout of its
+node, 400 ms, and JRaft has its default of 1 s. A single write is bounded by three concurrent `fdatasync` calls and two round trips.
+The last two tables measure libraries in one process."""
 
 JRAFT = INTEROP / "jraft/jraft"
 # Bolt's default queue holds 600 requests, so JRaft would reject some of 1,024.
