@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::builder::NODE_PORT;
 
-/// The ranges avoid Linux's ephemeral ports, the demo's ports (from 14,000) and the default ports
+/// The ranges avoid Linux's ephemeral ports, the demo's ports (from 25,000) and the default ports
 /// 10,911 and 12,200. The ports at [`NACOS_GRPC_OFFSET`] above each range belong to no range.
 const PORT_RANGES: [Range<u16>; 4] = [
     10_000..10_900,

@@ -7,6 +7,7 @@ mod limit;
 mod mesh;
 mod notices;
 mod overload;
+mod ports;
 mod processes;
 mod progress;
 mod report;

@@ -1,5 +1,5 @@
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
+use super::ports::{self, ADDRESSES_PER_NODE, PortBlock};
 use super::{Mode, limit, mesh, showcase};
 use crate::account::AccountsClient;
 use crate::http::JsonClient;
@@ -61,6 +62,7 @@ pub(super) struct BankProcesses {
     gateway_addr: SocketAddr,
     /// The network proxy and its address, if calls go through one.
     mesh: Option<(Child, SocketAddr)>,
+    _ports: Vec<PortBlock>,
 }
 
 /// A node process and its addresses.
@@ -105,7 +107,8 @@ impl BankProcesses {
         parts: OptionalParts,
         (directory, nodes): (&Path, usize),
     ) -> io::Result<Self> {
-        let addresses = free_addresses(nodes)?;
+        let ports = ports::reserve_blocks(nodes)?;
+        let addresses: Vec<_> = ports.iter().map(|block| block.addresses).collect();
         let mesh = parts.mesh.then_some(addresses[0][MESH_ADDRESS_INDEX]);
         let nodes = start_nodes(&programs.node, (mode, parts), &addresses, mesh, directory).await?;
         let node = &nodes[0];
@@ -148,6 +151,7 @@ impl BankProcesses {
             gateway,
             gateway_addr,
             mesh,
+            _ports: ports,
         })
     }
 
@@ -548,32 +552,8 @@ async fn wait_until_listening(child: &mut Child, address: SocketAddr) -> io::Res
 
 /// The shards of the bank's accounts.
 const SHARDS: [(u32, u32); 2] = [(0, ACCOUNTS / 2), (ACCOUNTS / 2, ACCOUNTS)];
-/// Number of ports reserved per node. The last one is for the proxy.
-const ADDRESSES_PER_NODE: usize = 17;
+/// The last port of the first node's block is for the proxy.
 const MESH_ADDRESS_INDEX: usize = ADDRESSES_PER_NODE - 1;
-/// Offset of Nacos' gRPC port from its HTTP port.
-const NACOS_GRPC_PORT_OFFSET: u16 = 1000;
-
-/// Returns free addresses outside the ephemeral port range, so that they are still free when a node
-/// restarts.
-fn free_addresses(nodes: usize) -> io::Result<Vec<[SocketAddr; ADDRESSES_PER_NODE]>> {
-    // Linux's ephemeral port range starts at 32768.
-    let first = 14_000 + (std::process::id() % 1_000) as u16 * 16;
-    let free = (first..32_000).filter_map(|port| {
-        let addr = SocketAddr::from(([127, 0, 0, 1], port));
-        let grpc = SocketAddr::from(([127, 0, 0, 1], port + NACOS_GRPC_PORT_OFFSET));
-        let is_free = TcpListener::bind(addr).is_ok() && TcpListener::bind(grpc).is_ok();
-        is_free.then_some(addr)
-    });
-
-    let free: Vec<SocketAddr> = free.take(ADDRESSES_PER_NODE * nodes).collect();
-    let (cluster_addresses, _) = free.as_chunks();
-    if cluster_addresses.len() == nodes {
-        Ok(cluster_addresses.to_vec())
-    } else {
-        Err(io::Error::other("there are no free ports below 32,000"))
-    }
-}
 
 async fn start_account(
     program: &[String],
