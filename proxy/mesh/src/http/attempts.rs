@@ -1,11 +1,9 @@
 //! Sends a request to the hosts of a cluster until one of them responds.
 
 use std::borrow::Cow;
-use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -190,7 +188,17 @@ impl<'a> RetryingSender<'a> {
             tried_hosts.push(host.id);
 
             let mut attempt = self.start_attempt(host, started, retry_permit.take());
-            let link = self.open_link(&attempt.host, started).await;
+            let link = self
+                .with_timeout(
+                    started,
+                    pin!(UpstreamLink::open(
+                        self.worker,
+                        self.cluster,
+                        &attempt.host,
+                        self.version
+                    )),
+                )
+                .await;
 
             let result = match link {
                 Ok(Ok(link)) => self
@@ -261,22 +269,6 @@ impl<'a> RetryingSender<'a> {
             if self.has_tried_all_hosts(&tried_hosts) {
                 tried_hosts.clear();
             }
-        }
-    }
-
-    /// Opens a link for the attempt that started at `started`. An idle connection is available at
-    /// once, so the timer is created only if the first poll is not enough.
-    async fn open_link(
-        &self,
-        host: &Arc<Host>,
-        started: Instant,
-    ) -> Result<Result<UpstreamLink, ConnectError>, RequestError> {
-        let opening = UpstreamLink::open(self.worker, self.cluster, host, self.version);
-        let mut opening = pin!(opening);
-
-        match poll_fn(|cx| Poll::Ready(opening.as_mut().poll(cx))).await {
-            Poll::Ready(link) => Ok(link),
-            Poll::Pending => self.with_timeout(started, opening).await,
         }
     }
 
