@@ -21,7 +21,7 @@ from testkit import Node, cluster, eventually
 
 from .delayed_link import limit_bandwidth, start_link
 
-METHOD = """Three voters store 5,000 single messages of 256 B per second for a minute, and three standbys are a round trip of 30 ms away.
+METHOD = """Three voters store 5,000 single messages of 256 B per second for 30 s, and three standbys are a round trip of 30 ms away.
 The slow link has a quarter of the bandwidth that the standbys need. The dead standbys are killed after their first complete copy.
 The lag is read from the leader's status twice a second. The pause of a switchover is the longest time between two successful sends
 through the old leader. All six nodes share the cores and one disk, so standbys that work also slow down the voters here."""
@@ -126,7 +126,7 @@ def measure_load(run: Run, voters: list[SiteNode]) -> Figures:
     disks_before_mb = [node.disk_mb() for node in voters]
 
     lags_ms: list[int] = []
-    with start_load(run, leader, run.size(60, quick=2)) as load:
+    with start_load(run, leader, run.size(30, quick=2)) as load:
         while load.poll() is None:
             lags_ms += [standby["lag_ms"] for standby in leader.get("/cluster").get("standbys", [])]
             time.sleep(SAMPLE_INTERVAL_S)
