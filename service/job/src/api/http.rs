@@ -14,7 +14,7 @@ use super::call_limiter::CallLimiter;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A TLS handshake needs several round trips.
 const TLS_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Executors close idle connections after a few seconds. If that happened during a request, the
 /// scheduler would not know whether the job runs.
 const REUSE: ReusePolicy = ReusePolicy {

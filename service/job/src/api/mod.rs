@@ -11,6 +11,7 @@ mod executor;
 mod explain;
 mod http;
 mod mail;
+mod poll_schedule;
 mod routing;
 mod send;
 mod tokens;

@@ -11,13 +11,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::dispatch_queue::DispatchGuard;
 use super::executor::{ExecutorClient, ExecutorHandle};
+use super::poll_schedule::{PollOutcome, PollSchedule};
 use super::{last_entry_ms, submit_until_applied};
 use crate::state::{Command, Outcome, Run, RunDispatch, RunState, Scheduler};
 
-/// Delay before an executor is first polled about a run. It doubles, up to the maximum, while the
-/// run is still active.
-const FIRST_POLL_DELAY: Duration = Duration::from_secs(5);
-const POLL_DELAY_MAX: Duration = Duration::from_secs(40);
 /// Interval at which due polls are started.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -25,40 +22,21 @@ const TICK: Duration = Duration::from_millis(250);
 pub(super) struct SentRun {
     run: u64,
     job: i32,
-    is_repeated: bool,
     /// The wall time at which the log recorded that an executor has accepted the run.
     accepted_ms: u64,
-    /// Delay until the executor is polled next.
-    poll_delay: Duration,
-    idle_polls: u8,
-    failed_polls: u8,
+    schedule: PollSchedule,
     /// Guard that prevents this node from dispatching the run again.
     _guard: DispatchGuard,
 }
 
 impl SentRun {
     pub(super) fn new(trigger: &RunDispatch, guard: DispatchGuard) -> Self {
-        let mut sent = Self {
+        Self {
             run: trigger.run.id,
             job: trigger.run.job,
-            is_repeated: trigger.is_repeated,
             accepted_ms: u64::MAX,
-            poll_delay: FIRST_POLL_DELAY,
-            idle_polls: 0,
-            failed_polls: 0,
+            schedule: PollSchedule::new(trigger.is_repeated),
             _guard: guard,
-        };
-        sent.poll_delay = sent.first_poll_delay();
-        sent
-    }
-
-    /// Returns the initial polling delay. It is longer after a leader change, because the Java
-    /// executor resends an undelivered result only after 30 s.
-    fn first_poll_delay(&self) -> Duration {
-        if self.is_repeated {
-            POLL_DELAY_MAX
-        } else {
-            FIRST_POLL_DELAY
         }
     }
 }
@@ -84,13 +62,13 @@ pub(super) async fn watch_sent_runs(
             run = sent.recv() => match run {
                 Some(run) => {
                     let run = SentRun { accepted_ms: last_entry_ms(&host), ..run };
-                    poll_wheel.insert(tick_after(run.poll_delay), run);
+                    poll_wheel.insert(tick_after(run.schedule.delay()), run);
                 }
                 None => return,
             },
             // A finished poll returns its run if that needs another one.
             Some(run) = polls.join_next() => if let Ok(Some(run)) = run {
-                poll_wheel.insert(tick_after(run.poll_delay), run);
+                poll_wheel.insert(tick_after(run.schedule.delay()), run);
             },
             _ = timer.tick() => {
                 let mut due = Vec::new();
@@ -123,9 +101,8 @@ fn still_running(host: &Host<Scheduler>, runs: Vec<SentRun>) -> Vec<SentRun> {
 
 /// Polls the executor of a run, and returns the run if it must be polled again.
 ///
-/// An executor may forget a run or lose its result. The run is marked as lost if the executor is
-/// twice found idle or on later runs, or fails to respond three times. A result that arrives later
-/// is still applied.
+/// An executor may forget a run or lose its result. The run is then marked as lost, but a result
+/// that arrives later is still applied.
 async fn poll_executor(
     host: Host<Scheduler>,
     caller: ExecutorClient,
@@ -138,31 +115,15 @@ async fn poll_executor(
     };
 
     let executor = caller.executor(&app, &address);
-    let message = match executor.is_busy(sent.job).await {
-        Ok(false) => {
-            sent.idle_polls += 1;
-            "the executor is idle but reported no result"
-        }
-        Ok(true) if has_moved_on(&host, &executor, &sent).await => {
-            sent.idle_polls += 1;
-            "the executor has started later runs but reported no result for this one"
-        }
-        // The run is in progress, so poll less and less often.
-        Ok(true) => {
-            (sent.idle_polls, sent.failed_polls) = (0, 0);
-            sent.poll_delay = (sent.poll_delay * 2).min(POLL_DELAY_MAX);
-            return Some(sent);
-        }
-        Err(_) => {
-            sent.failed_polls += 1;
-            "the executor is not responding and reported no result"
-        }
+    let found = match executor.is_busy(sent.job).await {
+        Ok(false) => PollOutcome::ExecutorIdle,
+        Ok(true) if has_moved_on(&host, &executor, &sent).await => PollOutcome::LaterRunStarted,
+        Ok(true) => PollOutcome::Active,
+        Err(_) => PollOutcome::NoResponse,
     };
-
-    if sent.idle_polls < 2 && sent.failed_polls < 3 {
-        sent.poll_delay = sent.first_poll_delay();
+    let Some(message) = sent.schedule.record(found) else {
         return Some(sent);
-    }
+    };
 
     let run = sent.run;
     let outcome = Outcome {
