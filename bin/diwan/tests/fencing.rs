@@ -8,9 +8,11 @@ use diwan_testkit::{
     Cluster, Node, Signal, eventually, eventually_value, raw_http_request, wait_timeout,
 };
 use diwan_wire_rocketmq::codes::request::GET_BROKER_CLUSTER_INFO;
+use diwan_wire_sentinel::Status;
 use serde_json::{Value, json};
 
 use crate::cluster::{ITEM, put_config};
+use crate::guard::{connect_token_client, put_per_client_rule, request_tokens};
 use crate::support::node_builder;
 use crate::support::remoting::Client;
 
@@ -24,16 +26,15 @@ const LOG_IN: &str = "POST /nacos/v1/auth/login?username=ann&password=a-long-pas
 
 /// Starts three nodes with a login and the value `first`. Returns them and the user's token.
 fn start_cluster(root: &Path) -> (Cluster, String) {
+    start_cluster_with(root, &["--no-saga", "--no-quota"])
+}
+
+fn start_cluster_with(root: &Path, arguments: &[&str]) -> (Cluster, String) {
     let cluster = Cluster::start(root, 3, |_| {
         node_builder()
             .stable_leader()
-            .args([
-                "--no-saga",
-                "--no-quota",
-                "--no-observe",
-                "--no-metrics",
-                "--no-db",
-            ])
+            .args(["--no-observe", "--no-metrics", "--no-db"])
+            .args(arguments.iter().copied())
             .env("DIWAN__CONFIG__LOGIN", true)
             .env("DIWAN__MQ__OPEN", true)
     });
@@ -84,6 +85,31 @@ fn wait_for_discovery(node: &Node, token: &str) {
             .1
             .contains("127.0.0.9")
     });
+}
+
+/// Waits until the HTTP ports of XXL-JOB, Seata and the sagas all respond, with or without 503.
+#[track_caller]
+fn wait_for_http_ports(node: &Node, is_unavailable: bool) {
+    for (port, request) in [
+        (8080, "POST /xxl-job-admin/api/registry"),
+        (7091, "GET /health"),
+        (8792, "GET /saga/v1/sagas"),
+    ] {
+        let address = format!("{}:{port}", node.host);
+        eventually(&format!("the expected status of {request}"), || {
+            raw_http_request(&address, request, "Host: localhost\r\n", "")
+                .is_some_and(|(status, _)| (status == 503) == is_unavailable)
+        });
+    }
+}
+
+#[track_caller]
+fn wait_for_token_status(node: &Node, expected: Status) {
+    let mut client = connect_token_client(node, "shop");
+    eventually_value(
+        || request_tokens(&mut client, 7, 1),
+        |status| *status == expected,
+    );
 }
 
 #[test]
@@ -172,27 +198,47 @@ fn a_removed_node_serves_nothing_until_it_is_added_again() {
 #[test]
 fn a_node_that_is_cut_off_sends_its_clients_away_but_keeps_discovery() {
     let root = tempfile::tempdir().unwrap();
-    let (cluster, token) = start_cluster(root.path());
+    let (cluster, token) = start_cluster_with(root.path(), &[]);
     let (node, others) = cluster.split_first().unwrap();
+    let registry_http = format!("{}:9603", node.host);
+    let read_registry_status = || {
+        raw_http_request(&registry_http, "GET /api/servers/query", "", "").map(|(status, _)| status)
+    };
     let connect_to_name_server = || {
         let mut client = Client(TcpStream::connect((&*node.host, 9876)).unwrap());
         client.0.set_read_timeout(Some(wait_timeout())).unwrap();
         assert_eq!(client.call(GET_BROKER_CLUSTER_INFO, &[], b"").0.code, 0);
         client.0
     };
-    let connection = connect_to_name_server();
+
+    put_per_client_rule(node);
+    wait_for_token_status(node, Status::Ok);
+    wait_for_http_ports(node, false);
     wait_for_coordinator(node, &token, node, true);
+    let connections = [
+        connect_to_name_server(),
+        TcpStream::connect((&*node.host, 9600)).unwrap(),
+    ];
 
     others.iter().for_each(|other| other.signal(Signal::STOP));
     wait_for_status(node, READ_CONFIG, &token, 503);
-    assert_eq!(connection.peek(&mut [0]).unwrap(), 0);
+    for connection in connections {
+        connection.set_read_timeout(Some(wait_timeout())).unwrap();
+        assert_eq!(connection.peek(&mut [0]).unwrap(), 0);
+    }
+    wait_for_http_ports(node, true);
+    wait_for_token_status(node, Status::Fail);
     wait_for_coordinator(node, &token, node, false);
+
     wait_for_discovery(node, &token);
+    eventually_value(read_registry_status, |status| *status == Some(200));
 
     others.iter().for_each(|other| other.signal(Signal::CONT));
     node.wait_for_roles();
     assert_eq!(wait_for_status(node, READ_CONFIG, &token, 200), "first");
     wait_for_coordinator(node, &token, node, true);
+    wait_for_http_ports(node, false);
+    wait_for_token_status(node, Status::Ok);
     connect_to_name_server();
 }
 

@@ -102,7 +102,11 @@ impl TokenServer {
 }
 
 /// Requests `count` tokens of a flow rule.
-fn request_tokens(stream: &mut TcpStream, flow_id: i64, count: u32) -> diwan_wire_sentinel::Status {
+pub fn request_tokens(
+    stream: &mut TcpStream,
+    flow_id: i64,
+    count: u32,
+) -> diwan_wire_sentinel::Status {
     let mut request = Vec::new();
     diwan_wire_sentinel::write_flow(&mut request, 1, flow_id, count);
     stream.write_all(&request).unwrap();
@@ -115,7 +119,7 @@ fn request_tokens(stream: &mut TcpStream, flow_id: i64, count: u32) -> diwan_wir
 }
 
 /// Connects to the default token port of `node`, and announces the client's namespace.
-fn connect_token_client(node: &Node, namespace: &str) -> TcpStream {
+pub fn connect_token_client(node: &Node, namespace: &str) -> TcpStream {
     let mut stream = wait_for_listener(format!("{}:18730", node.host));
     stream.set_read_timeout(Some(wait_timeout())).unwrap();
 
@@ -128,6 +132,19 @@ fn connect_token_client(node: &Node, namespace: &str) -> TcpStream {
     stream
 }
 
+/// Stores the flow 7 of the namespace `shop`, which grants each client five tokens per second.
+pub fn put_per_client_rule(node: &Node) {
+    // URL-encoded: `[{"resource":"r","count":5,"clusterMode":true,
+    // "clusterConfig":{"flowId":7,"thresholdType":0}}]`.
+    let rule = "%5B%7B%22resource%22%3A%22r%22%2C%22count%22%3A5%2C%22clusterMode%22%3Atrue%2C%22clusterConfig%22%3A%7B%22flowId%22%3A7%2C%22thresholdType%22%3A0%7D%7D%5D";
+    let request = format!("GET /cluster/server/modifyFlowRules?namespace=shop&data={rule}");
+    let commands = format!("{}:8719", node.host);
+    eventually_value(
+        || raw_http_request(&commands, &request, "Host: localhost\r\n", ""),
+        |response| matches!(response, Some((200, body)) if body == "success"),
+    );
+}
+
 #[test]
 fn a_per_client_threshold_counts_the_clients_of_all_nodes() {
     let root = tempfile::tempdir().unwrap();
@@ -135,16 +152,7 @@ fn a_per_client_threshold_counts_the_clients_of_all_nodes() {
         node_builder().args(disable_roles_except(&["quota"]))
     });
     let leader = wait_for_leader(&cluster, "quota");
-
-    // URL-encoded: `[{"resource":"r","count":5,"clusterMode":true,
-    // "clusterConfig":{"flowId":7,"thresholdType":0}}]`.
-    let rule = "%5B%7B%22resource%22%3A%22r%22%2C%22count%22%3A5%2C%22clusterMode%22%3Atrue%2C%22clusterConfig%22%3A%7B%22flowId%22%3A7%2C%22thresholdType%22%3A0%7D%7D%5D";
-    let request = format!("GET /cluster/server/modifyFlowRules?namespace=shop&data={rule}");
-    let commands = format!("{}:8719", cluster[leader].host);
-    eventually_value(
-        || raw_http_request(&commands, &request, "Host: localhost\r\n", ""),
-        |response| matches!(response, Some((200, body)) if body == "success"),
-    );
+    put_per_client_rule(&cluster[leader]);
 
     // Ten tokens in one request exceed the limit unless both clients count.
     let mut leader_client = connect_token_client(&cluster[leader], "shop");
