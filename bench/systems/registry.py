@@ -59,13 +59,14 @@ def measure_crowds(run: Run) -> Figures:
     changes = run.size(10, quick=2)
     scale = run.size(1_000, quick=1)
     push = load("change", subscribers=subscribers, changes=changes)
-    held = load("hold", connections=15 * scale, publishers=1_000 * scale, subscribers=1_500 * scale, services=100 * scale)
+    # Clients may use 9/16 of the open file limit, so a limit of 20,000 is enough for these.
+    held = load("hold", connections=10 * scale, publishers=1_000 * scale, subscribers=1_500 * scale, services=100 * scale)
     return (
         select(load("change", changes=10 * changes, pause_ms=100), "A change to one subscriber", ms_p99=P99_MS)
         | select(push, "A change to 10,000 subscribers", ms_p50=P50_MS, cpu_us_per_push=CPU)
         | select(load("lane", subscribers=subscribers, changes=changes), "A lane's change to 10,000 subscribers", ms_p50=P50_MS)
         | select(load("rate", registrations=500 * scale), "Registrations on 8 connections", per_second=RATE, cpu_us_per_registration=CPU)
-        | select(held, "15,000 connections, 1,000,000 publishers and 1,500,000 subscribers", rss_mb=MEMORY)
+        | select(held, "10,000 connections, 1,000,000 publishers and 1,500,000 subscribers", rss_mb=MEMORY)
     )
 
 
