@@ -10,7 +10,7 @@ const DELAY_MAX: Duration = Duration::from_secs(40);
 const ABSENT_POLLS_MAX: u8 = 2;
 const FAILED_POLLS_MAX: u8 = 3;
 
-/// What a poll has found out about a run.
+/// The result of one poll.
 #[derive(Clone, Copy)]
 pub(super) enum PollOutcome {
     Active,
