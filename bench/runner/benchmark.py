@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import statistics
 import subprocess
 import tempfile
 import time
@@ -17,6 +18,8 @@ from .results import Figure, Figures, Results, Table, WarmUp
 # A JVM is warm when this many consecutive costs differ by at most this share.
 STEADY_COUNT = 3
 STEADY_SHARE = 0.1
+# A JVM's cost can fall by a few percent every ten seconds for minutes. In shorter steps, that would look steady.
+WARM_UP_STEP_S = 30
 WARM_UP_TIMEOUT_S = 600
 JAVA_START_TIMEOUT_S = 5 * TIMEOUT_S
 
@@ -54,6 +57,15 @@ class Benchmark:
 def is_steady(costs: Sequence[float]) -> bool:
     last = costs[-STEADY_COUNT:]
     return len(last) == STEADY_COUNT and max(last) <= min(last) * (1 + STEADY_SHARE)
+
+
+def measure_warm_up_step(measure: Callable[[], Figures]) -> float:
+    """Repeats a measurement for the duration of a step, and returns the mean sum of its CPU figures."""
+    costs: list[float] = []
+    deadline = time.monotonic() + WARM_UP_STEP_S
+    while time.monotonic() < deadline:
+        costs.append(sum(value for figure, value in measure().items() if figure.name.endswith(CPU.name)))
+    return round(statistics.mean(costs), 3)
 
 
 @dataclass
@@ -115,7 +127,7 @@ class Run:
         costs: list[float] = []
         deadline = time.monotonic() + WARM_UP_TIMEOUT_S
         while not is_steady(costs) and time.monotonic() < deadline:
-            costs.append(round(sum(value for figure, value in measure().items() if figure.name.endswith(CPU.name)), 3))
+            costs.append(measure_warm_up_step(measure))
             print(f"warming up {product}: {costs[-1]} µs")
         self.results.warm_ups.append(WarmUp(product, costs, is_steady(costs)))
 

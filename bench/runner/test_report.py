@@ -1,6 +1,7 @@
 import tempfile
 import unittest
 from pathlib import Path
+from unittest.mock import patch
 from xml.etree import ElementTree
 
 from systems import BENCHMARKS
@@ -66,10 +67,25 @@ class ReportTest(unittest.TestCase):
             return {CPU: next(costs) if product == "Java" else 1}
 
         run = new_run(rounds=3)
-        run.compare("Calls", {DIWAN: lambda: measure(DIWAN), "Java": lambda: measure("Java")}, jvms=["Java"])
+        with patch("time.monotonic", lambda: 30 * len(order)):
+            run.compare("Calls", {DIWAN: lambda: measure(DIWAN), "Java": lambda: measure("Java")}, jvms=["Java"])
 
         self.assertEqual("".join(order), "JJJJJ" + "DJ" + "JD" + "DJ")
         self.assertEqual(run.results.tables[0].rows[0].values["Java"], [41, 42, 43])
+
+    def test_a_warm_up_continues_while_the_cost_falls_slowly(self):
+        costs = []
+
+        def measure():
+            costs.append(max(400, 1400 * 0.96 ** len(costs)))
+            return {CPU: costs[-1]}
+
+        run = new_run(rounds=1)
+        with patch("time.monotonic", lambda: 10 * len(costs)):
+            run.warm_up("Java", measure)
+
+        self.assertEqual(costs[-1], 400)
+        self.assertTrue(run.results.warm_ups[0].is_steady)
 
     def test_failed_requests_are_an_error(self):
         for output in ("", '{"req_per_s": 9, "errors": 1}'):

@@ -158,13 +158,11 @@ def measure(run: Run) -> None:
     kafka = start_kafka(run)
     nats = start_nats(run)
 
-    # Kafka's cost falls slowly, so short measurements would look steady too early.
-    run.warm_up(KAFKA, partial(kafka.measure, 4 * run.seconds))
     # NATS needs no warm-up, but the number of messages in a round depends on this rate.
     nats.measure(run.seconds)
 
     products = {DIWAN: partial(measure_diwan, run), KAFKA: partial(kafka.measure, run.seconds), NATS: partial(nats.measure, run.seconds)}
-    run.compare("Synced batches", products)
+    run.compare("Synced batches", products, jvms=[KAFKA])
 
 
 def install() -> None:
