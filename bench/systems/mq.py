@@ -40,6 +40,15 @@ def start_rocketmq(run: Run, flush: str) -> Broker:
     return Broker(name_server_port, output_of("pgrep", "-g", server.pid).split())
 
 
+def check_delivery(latency: dict[str, float], seconds: int) -> None:
+    """Raises an error if a message failed or was lost, because the percentiles would omit it."""
+    # The client never sends early, so it counts every message that is due in the measured period.
+    # The boundary can only add messages: those of the warm-up that are sent late.
+    sent = latency["sent_per_s"] * seconds
+    if latency["received"] < sent:
+        raise RuntimeError(f"the consumer received only {latency['received']} of {sent} messages: {latency}")
+
+
 def measure_java_client(run: Run, broker: Broker) -> Figures:
     def load(mode: str, **more: object) -> list[dict[str, float]]:
         return parse_json_lines(output_of(INTEROP / "rocketmq/run", mode, *options(namesrv=f"127.0.0.1:{broker.name_server_port}", **more)))
@@ -49,7 +58,10 @@ def measure_java_client(run: Run, broker: Broker) -> Figures:
         case = f"{record['bytes']:,} B, {record['in_flight']:,} in flight"
         figures |= select(record, case, server_cpu_us_per_msg=CPU, msgs_per_s=RATE, errors=Figure("failed sends", "count"))
 
-    latency = load("latency", rate=run.size(500, quick=50), seconds=2 * run.seconds)[0]
+    latency_seconds = 2 * run.seconds
+    latency = load("latency", rate=run.size(500, quick=50), seconds=latency_seconds)[0]
+    check_delivery(latency, latency_seconds)
+
     figures |= select(latency, "From send to callback, 500 per second", p50_ms=P50_MS, p99_ms=P99_MS)
     return figures | {in_case("After the load", MEMORY): sum(resident_mib(int(pid)) for pid in broker.pids)}
 
