@@ -15,27 +15,16 @@ from pathlib import Path
 
 from systems import BENCHMARKS
 
-from . import INTEROP, ROOT, TARGET, machine
+from . import INTEROP, TARGET, machine
 from .benchmark import Run
-from .publish import RESULTS, generate_files, headline_ratio
+from .build import SHIPPED_PROFILE, Source, build, find_build_override, find_missing_programs
+from .children import Interrupted, raise_on_stop_signals, run_command, run_isolated
+from .publish import PUBLISHED_ROUNDS_MIN, PUBLISHED_SECONDS_MIN, check_report, headline_ratio, publish, write_report
 from .report import format_results
-from .results import Conditions, Results
+from .results import Conditions, ReportError, Results
+from .scratch import DATA_PREFIX, SCRATCH, lock_scratch
 
-SHIPPED_PROFILE = "dist"
-PACKAGES = ["diwan-cli", "diwan-bench", "diwan-bench-bindings", "diwan-load", "diwan-kv"]
-# The separate workspaces have no shipped profile, and their programs belong next to the others.
-SEPARATE_WORKSPACE = [f"--config=profile.{SHIPPED_PROFILE}.inherits='release'", f"--target-dir={TARGET}"]
-# The programs that are not binaries of PACKAGES, and the arguments with which Cargo builds them.
-OTHER_PROGRAMS = {
-    "examples/throughput": ["--package=diwan-service-saga", "--example=throughput"],
-    "diwan-bench-guard": ["--manifest-path=bench/guard/Cargo.toml", *SEPARATE_WORKSPACE],
-    "diwan-bench-spans": ["--manifest-path=bench/spans/Cargo.toml", "--bin=diwan-bench-spans", *SEPARATE_WORKSPACE],
-    "ingest": ["--manifest-path=bench/spans/Cargo.toml", "--bin=ingest", *SEPARATE_WORKSPACE],
-}
-PUBLISHED_ROUNDS_MIN = 5
-SECONDS_DEFAULT = 5
 IDLE_CORES_MAX = 0.1
-SCRATCH = TARGET / "bench"
 
 
 def parse_peer(text: str) -> tuple[str, Path]:
@@ -49,7 +38,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="bench/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("systems", nargs="*", metavar="SYSTEM", help=f"any of {', '.join(BENCHMARKS)}; all by default")
     parser.add_argument("--rounds", type=int, default=PUBLISHED_ROUNDS_MIN)
-    parser.add_argument("--seconds", type=int, default=SECONDS_DEFAULT, help="the duration of one case in one round")
+    parser.add_argument("--seconds", type=int, default=PUBLISHED_SECONDS_MIN, help="the duration of one case in one round")
     parser.add_argument("--quick", action="store_true", help="only check that the benchmarks work: one short round with little data")
     parser.add_argument("--programs", type=Path, metavar="DIRECTORY", help="use these binaries, such as target/debug, instead of building them")
     parser.add_argument("--peer", type=parse_peer, action="append", default=[], metavar="NAME=PATH", help="the program of a peer without a package")
@@ -58,6 +47,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--list", action="store_true", help="only print the systems")
     # The process that has been started in a network namespace measures this system.
     parser.add_argument("--measure", help=argparse.SUPPRESS)
+    parser.add_argument("--built-commit", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
 
     if unknown := [system for system in arguments.systems if system not in BENCHMARKS]:
@@ -69,25 +59,22 @@ def parse_arguments() -> argparse.Namespace:
     return arguments
 
 
-def prepare(systems: list[str], arguments: argparse.Namespace) -> None:
+def prepare(systems: list[str], arguments: argparse.Namespace) -> Source:
     """Does all that needs the network or the processors, so that the machine is idle afterwards."""
     benchmarks = [BENCHMARKS[system] for system in systems]
+    programs = {program for benchmark in benchmarks for program in benchmark.programs}
+    if arguments.programs and (missing := find_missing_programs(arguments.programs, programs)):
+        sys.exit(f"{arguments.programs} lacks these programs: {', '.join(missing)}; build them, or omit --programs")
+
     parts = {part for benchmark in benchmarks for part in benchmark.parts}
-    subprocess.run([INTEROP / "setup", "namespaces", *sorted(parts)], check=True)
+    run_command([INTEROP / "setup", "namespaces", *sorted(parts)])
     for benchmark in benchmarks:
         benchmark.install()
 
+    source = Source.record()
     if arguments.programs is None:
-        build({program for benchmark in benchmarks for program in benchmark.programs})
-
-
-def build(programs: set[str]) -> None:
-    binaries = sorted(programs - OTHER_PROGRAMS.keys())
-    selections = [[*(f"--package={package}" for package in PACKAGES), *(f"--bin={binary}" for binary in binaries)]]
-    selections += [selection for program, selection in OTHER_PROGRAMS.items() if program in programs]
-
-    for selection in selections:
-        subprocess.run(["cargo", "build", "--locked", "--profile", SHIPPED_PROFILE, *selection], cwd=ROOT, check=True)
+        build(programs)
+    return source
 
 
 def measure(system: str, arguments: argparse.Namespace) -> None:
@@ -97,16 +84,14 @@ def measure(system: str, arguments: argparse.Namespace) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
     programs = (arguments.programs or TARGET / SHIPPED_PROFILE).resolve()
 
-    # The directory for temporary files may be in memory, where a sync costs nothing.
-    SCRATCH.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix="data-", dir=SCRATCH) as work:
+    with tempfile.TemporaryDirectory(prefix=DATA_PREFIX, dir=SCRATCH) as work:
         conditions = Conditions(
-            commit=machine.describe_commit(),
+            commit=arguments.built_commit,
             date=datetime.date.today().isoformat(),
             profile=programs.name,
             hardware=machine.describe_hardware(SCRATCH),
             software=machine.describe_software(),
-            rounds=min(arguments.rounds, BENCHMARKS[system].rounds_max or arguments.rounds),
+            rounds=BENCHMARKS[system].limit_rounds(arguments.rounds),
             seconds=arguments.seconds,
         )
         run = Run(programs, Path(work), Results(conditions), arguments.quick, dict(arguments.peer))
@@ -120,28 +105,28 @@ def measure(system: str, arguments: argparse.Namespace) -> None:
     run.results.write(SCRATCH / f"{system}.json")
 
 
-def find_obstacle_to_publishing(arguments: argparse.Namespace) -> str | None:
+def find_obstacle_to_publishing(arguments: argparse.Namespace, source: Source) -> str | None:
     if arguments.quick:
         return "a quick run has less data and load than its tables state"
     if arguments.programs:
         return "the binaries were not built by this command"
-    if arguments.rounds < PUBLISHED_ROUNDS_MIN or arguments.seconds < SECONDS_DEFAULT:
+    if arguments.rounds < PUBLISHED_ROUNDS_MIN or arguments.seconds < PUBLISHED_SECONDS_MIN:
         return "the run is too short"
-    if machine.has_uncommitted_code():
-        return "the code has uncommitted changes"
+    if variable := find_build_override(os.environ):
+        return f"{variable} is set"
+    if obstacle := source.find_obstacle_to_publishing():
+        return obstacle
     if (cores := machine.count_busy_cores(seconds=5)) > IDLE_CORES_MAX:
         return f"other processes use {cores:.1f} cores"
     return None
 
 
-def run_system(system: str, arguments: argparse.Namespace) -> bool:
+def run_system(system: str, arguments: argparse.Namespace, source: Source) -> bool:
     """Measures a system in a network that has only loopback, because some peers listen on all addresses."""
-    obstacle = find_obstacle_to_publishing(arguments)
+    obstacle = find_obstacle_to_publishing(arguments, source)
     print(f"== {system}" + (f" (not published: {obstacle})" if obstacle else ""))
 
-    user = [] if os.geteuid() == 0 else ["--map-root-user"]
-    namespaces = ["unshare", *user, "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    if subprocess.run([*namespaces, sys.executable, "-u", "-m", "runner", *sys.argv[1:], "--measure", system]).returncode != 0:
+    if not run_isolated([sys.executable, "-u", "-m", "runner", "--measure", system, "--built-commit", source.commit or "unknown", *sys.argv[1:]]):
         return False
 
     benchmark = BENCHMARKS[system]
@@ -150,21 +135,29 @@ def run_system(system: str, arguments: argparse.Namespace) -> bool:
     if benchmark.headline:
         print(f"{benchmark.headline.label}: {headline_ratio(benchmark.headline, results):.2f} times Diwan's CPU time\n")
 
-    if obstacle is None:
-        results.write(RESULTS / f"{system}.json")
-        write_report()
+    # The benchmark reads scripts and configurations from the working tree while it runs.
+    if obstacle := obstacle or source.find_obstacle_to_publishing():
+        print(f"{system} is not published: {obstacle}")
+        return True
+
+    try:
+        publish(SCRATCH / f"{system}.json", BENCHMARKS)
+    except ReportError as error:
+        print(error, file=sys.stderr)
+        return False
     return True
 
 
-def write_report() -> None:
-    for path, content in generate_files(BENCHMARKS).items():
-        path.write_text(content)
+def run_systems(arguments: argparse.Namespace) -> None:
+    systems = arguments.systems or list(BENCHMARKS)
+    try:
+        source = prepare(systems, arguments)
+    except subprocess.CalledProcessError as error:
+        print(f"cannot prepare the benchmarks: {error}", file=sys.stderr)
+        sys.exit(error.returncode)
 
-
-def check_report() -> None:
-    for path, content in generate_files(BENCHMARKS).items():
-        if not path.exists() or path.read_text() != content:
-            sys.exit(f"{path.relative_to(ROOT)} does not match bench/results; run `bench/run --report`")
+    if failed := [system for system in systems if not run_system(system, arguments, source)]:
+        sys.exit(f"these benchmarks have failed: {', '.join(failed)}")
 
 
 def main() -> None:
@@ -172,21 +165,21 @@ def main() -> None:
     if arguments.list:
         print(*BENCHMARKS, sep="\n")
     elif arguments.check:
-        check_report()
+        check_report(BENCHMARKS)
     elif arguments.report:
-        write_report()
+        write_report(BENCHMARKS)
     elif arguments.measure:
         measure(arguments.measure, arguments)
     else:
-        systems = arguments.systems or list(BENCHMARKS)
-        try:
-            prepare(systems, arguments)
-        except subprocess.CalledProcessError as error:
-            print(f"cannot prepare the benchmarks: {error}", file=sys.stderr)
-            sys.exit(error.returncode)
-
-        if failed := [system for system in systems if not run_system(system, arguments)]:
-            sys.exit(f"these benchmarks have failed: {', '.join(failed)}")
+        raise_on_stop_signals()
+        with lock_scratch():
+            run_systems(arguments)
 
 
-main()
+try:
+    main()
+except ReportError as error:
+    sys.exit(str(error))
+except Interrupted as interruption:
+    print(interruption, file=sys.stderr)
+    sys.exit(interruption.exit_code)

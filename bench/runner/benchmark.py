@@ -53,6 +53,9 @@ class Benchmark:
     # A benchmark that takes very long has fewer rounds than the others, and is published nevertheless.
     rounds_max: int | None = None
 
+    def limit_rounds(self, rounds: int) -> int:
+        return min(rounds, self.rounds_max or rounds)
+
 
 def is_steady(costs: Sequence[float]) -> bool:
     last = costs[-STEADY_COUNT:]

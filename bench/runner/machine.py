@@ -1,14 +1,12 @@
-"""Describes the machine and the commit, and measures the machine's load."""
+"""Describes the machine, and measures its load."""
 
 import os
 import platform
 import re
-import subprocess
 import time
 from pathlib import Path
 from typing import NamedTuple
 
-from . import ROOT
 from .processes import TICKS_PER_S, output_of
 
 
@@ -47,12 +45,3 @@ def describe_software() -> str:
     except FileNotFoundError:
         pass
     return ", ".join(versions)
-
-
-def describe_commit() -> str:
-    return output_of("git", "rev-parse", "--short=8", "HEAD", cwd=ROOT).strip()
-
-
-def has_uncommitted_code() -> bool:
-    """The documentation and the results do not count, because each system's run changes them."""
-    return subprocess.run(["git", "diff", "--quiet", "HEAD", "--", ".", ":!docs", ":!bench/results"], cwd=ROOT).returncode != 0

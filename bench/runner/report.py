@@ -5,9 +5,10 @@ import re
 import statistics
 import textwrap
 
-from .results import DIWAN, Results, Row, Table
+from .results import DIWAN, ReportError, Results, Row, Table
 
 LINE_COLUMNS = 120
+STOLEN_SHARE_MAX = 0.05
 
 
 def format_number(value: float) -> str:
@@ -62,6 +63,8 @@ def format_results(system: str, method: str, results: Results) -> str:
         f"Rounds: {conditions.rounds}. Machine: {conditions.hardware}; {conditions.software}. "
         f"The hypervisor withheld {results.stolen_share:.0%} of the CPU time."
     )
+    if results.stolen_share > STOLEN_SHARE_MAX:
+        origin += " The rates and latencies in this section are therefore unreliable."
     for product in dict.fromkeys(warm_up.product for warm_up in results.warm_ups if not warm_up.is_steady):
         origin += f" The cost of {product} was not steady at the end of its warm-up."
 
@@ -75,5 +78,8 @@ def replace_block(page: str, name: str, content: str) -> str:
     """Replaces the text between the comments `<!-- NAME -->` and `<!-- end -->`."""
     block = re.search(rf"^<!-- {re.escape(name)} -->\n(.*?)^<!-- end -->$", page, re.DOTALL | re.MULTILINE)
     if block is None:
-        raise ValueError(f"the page of results has no block <!-- {name} -->")
+        raise ReportError(f"the page of results has no block from <!-- {name} --> to <!-- end -->")
+    if marker := re.search(r"^<!-- \S+ -->", block[1], re.MULTILINE):
+        raise ReportError(f"the page of results lacks <!-- end --> between <!-- {name} --> and {marker[0]}")
+
     return f"{page[:block.start(1)]}{content}\n{page[block.end(1):]}"

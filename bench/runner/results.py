@@ -8,6 +8,10 @@ from typing import NamedTuple, Self
 DIWAN = "Diwan"
 
 
+class ReportError(Exception):
+    """A fault in a results file or in the page. Its message is one line for the user."""
+
+
 class Figure(NamedTuple):
     """A measured quantity. More is better if it is a rate, and less is better otherwise."""
 

@@ -1,3 +1,6 @@
+import os
+import signal
+import subprocess
 import tempfile
 import unittest
 from pathlib import Path
@@ -5,14 +8,18 @@ from unittest.mock import patch
 from xml.etree import ElementTree
 
 from systems import BENCHMARKS
+from systems.mq import check_delivery
 from systems.soak import has_levelled_off
 
 from .benchmark import CPU, RATE, Run, is_steady
+from .build import Source, find_build_override, find_missing_programs
 from .chart import draw_chart
+from .children import STOP_SIGNALS, Interrupted, raise_on_stop_signals, run_command
 from .processes import parse_records
-from .publish import CHART, PAGE, generate_files
-from .report import format_number, format_table, replace_block
-from .results import DIWAN, Conditions, Figure, Results, Table
+from .publish import CHART, PAGE, generate_files, publish, read_publishable
+from .report import format_number, format_results, format_table, replace_block
+from .results import DIWAN, Conditions, Figure, ReportError, Results, Table
+from .scratch import lock_scratch
 
 
 def new_run(rounds):
@@ -102,12 +109,181 @@ class ReportTest(unittest.TestCase):
     def test_stored_results_become_a_section_and_a_bar(self):
         headline = BENCHMARKS["tx"].headline
         figure = Figure(headline.row, "µs")
-        run = new_run(rounds=1)
+        run = new_run(rounds=5)
         run.compare("Java client", {DIWAN: lambda: {figure: 10}, headline.peer: lambda: {figure: 200}})
 
         with tempfile.TemporaryDirectory() as directory:
             run.results.write(Path(directory, "tx.json"))
-            files = generate_files(BENCHMARKS, Path(directory))
+            files = generate_files({"tx": BENCHMARKS["tx"]}, Path(directory))
 
         self.assertIn("`bench/run tx` measured commit abc123", files[PAGE])
         self.assertIn(">20.0×<", files[CHART])
+
+    def test_a_block_without_its_end_is_an_error(self):
+        page = "<!-- mq -->\nold\n## Batches\n<!-- mq-batches -->\nold\n<!-- end -->\n"
+
+        with self.assertRaisesRegex(ReportError, "between <!-- mq --> and <!-- mq-batches -->"):
+            replace_block(page, "mq", "new")
+
+    def test_much_withheld_time_marks_a_section_as_unreliable(self):
+        results = new_run(rounds=5).results
+        for results.stolen_share, expected in [(0.05, False), (0.051, True)]:
+            self.assertEqual("unreliable" in format_results("tx", "", results), expected)
+
+    def test_a_lost_message_fails_the_latency_case(self):
+        for received in (5000, 5001):
+            check_delivery({"sent_per_s": 500, "received": received}, seconds=10)
+
+        self.assertRaises(RuntimeError, check_delivery, {"sent_per_s": 500, "received": 4999}, seconds=10)
+
+
+class DirectoryTest(unittest.TestCase):
+    def setUp(self):
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def write(self, name, content="text"):
+        path = self.directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(content)
+        return path
+
+
+class PublishTest(DirectoryTest):
+    def write_results(self, name, value_count=5, **conditions):
+        results = new_run(rounds=5).results
+        vars(results.conditions).update(conditions)
+        results.tables.append(Table("Calls", [DIWAN]))
+        for _ in range(value_count):
+            results.tables[0].add(DIWAN, {CPU: 1})
+
+        results.write(self.directory / name)
+        return self.directory / name
+
+    def test_a_missing_file_is_an_error(self):
+        self.assertRaisesRegex(ReportError, "rpc.json is missing", generate_files, BENCHMARKS, self.directory)
+
+    def test_an_invalid_file_is_named(self):
+        for content, message in [("{", "not valid JSON"), ("{}", "not a results file"), ("[]", "not a results file")]:
+            path = self.write("node.json", content)
+            self.assertRaisesRegex(ReportError, f"node.json is {message}", read_publishable, path, BENCHMARKS["node"])
+
+    def test_results_must_be_those_of_a_full_run(self):
+        cases = {
+            "profile is debug": {"profile": "debug"},
+            "rounds is 4": {"rounds": 4, "value_count": 4},
+            "seconds is 1": {"seconds": 1},
+            "has 4 values": {"value_count": 4},
+            "has 6 values": {"value_count": 6},
+        }
+        for message, changes in cases.items():
+            path = self.write_results("node.json", **changes)
+            self.assertRaisesRegex(ReportError, f"node.json.*{message}", read_publishable, path, BENCHMARKS["node"])
+
+    def test_a_long_benchmark_needs_fewer_rounds(self):
+        read_publishable(self.write_results("soak.json", value_count=1, rounds=1), BENCHMARKS["soak"])
+
+    def test_a_new_system_is_published_while_another_has_no_results(self):
+        page = self.write("page.md", "<!-- node -->\n<!-- end -->\n")
+
+        with patch("runner.publish.PAGE", page):
+            publish(self.write_results("node.json"), BENCHMARKS, self.directory / "results")
+
+        self.assertIn("`bench/run node` measured commit abc123", page.read_text())
+
+
+class SourceTest(DirectoryTest):
+    def setUp(self):
+        super().setUp()
+        # In a Git hook, the variables `GIT_*` select the outer repository.
+        environment = {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1"}
+        self.enterContext(patch.dict(os.environ, environment, clear=True))
+
+        self.git("init")
+        self.write(".gitignore", "target/")
+        self.write("main.rs")
+        self.commit()
+
+    def git(self, *arguments):
+        identity = ["-c", "user.name=Test", "-c", "user.email=test@example.com"]
+        subprocess.run(["git", *identity, *arguments], cwd=self.directory, check=True, capture_output=True)
+
+    def commit(self):
+        self.git("add", ".")
+        self.git("commit", "--message=Change")
+
+    def test_only_markdown_images_results_and_ignored_files_may_change(self):
+        source = Source.record(self.directory)
+
+        for name in ("README.md", "bench/README.md", "docs/images/chart.svg", "bench/results/tx.json", "target/diwan"):
+            self.write(name)
+        self.assertIsNone(source.find_obstacle_to_publishing())
+
+        self.commit()
+        self.assertIsNone(source.find_obstacle_to_publishing())
+
+    def test_a_change_after_the_build_prevents_publishing(self):
+        for name in ("main.rs", "untracked.rs", "docs/openapi.json"):
+            source = Source.record(self.directory)
+
+            self.write(name, "changed")
+            self.assertIn("changed since", source.find_obstacle_to_publishing())
+
+            self.commit()
+            self.assertIn("changed since", source.find_obstacle_to_publishing())
+
+    def test_a_change_that_is_reverted_after_the_build_prevents_publishing(self):
+        self.write("main.rs", "changed")
+        source = Source.record(self.directory)
+        self.write("main.rs")
+
+        self.assertIn("uncommitted", source.find_obstacle_to_publishing())
+
+    def test_a_copy_inside_another_repository_has_no_commit(self):
+        source = Source.record(self.write("copy/main.rs").parent)
+
+        self.assertIn("not a Git checkout", source.find_obstacle_to_publishing())
+
+    def test_variables_that_change_the_build_are_found(self):
+        for name in ("RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "CARGO_PROFILE_DIST_LTO"):
+            self.assertEqual(find_build_override({name: "value"}), name)
+
+        self.assertIsNone(find_build_override({"CARGO_TARGET_DIR": "target"}))
+
+
+class RunTest(DirectoryTest):
+    def test_missing_programs_are_listed(self):
+        self.write("diwan").chmod(0o755)
+        self.write("text")
+
+        self.assertEqual(find_missing_programs(self.directory, {"diwan", "mqload", "text"}), ["mqload", "text"])
+
+    def test_a_second_run_exits_and_keeps_the_data_of_the_first(self):
+        with lock_scratch(self.directory):
+            data = self.write("data-1/log")
+            with self.assertRaisesRegex(SystemExit, "another bench/run"), lock_scratch(self.directory):
+                pass
+
+            self.assertTrue(data.exists())
+
+    def test_a_signal_ends_the_child_and_removes_the_data(self):
+        for stop_signal in STOP_SIGNALS:
+            self.addCleanup(signal.signal, stop_signal, signal.getsignal(stop_signal))
+        raise_on_stop_signals()
+        stale = self.write("data-1/log")
+
+        child = subprocess.Popen(["sleep", "60"], start_new_session=True)
+        wait = child.wait
+
+        def wait_and_receive_signal():
+            child.wait = wait
+            signal.raise_signal(signal.SIGTERM)
+
+        child.wait = wait_and_receive_signal
+        with self.assertRaisesRegex(Interrupted, "SIGTERM"), lock_scratch(self.directory):
+            self.assertFalse(stale.exists())
+            data = self.write("data-2/log")
+            with patch("subprocess.Popen", return_value=child):
+                run_command(child.args)
+
+        self.assertEqual(child.returncode, -signal.SIGTERM)
+        self.assertFalse(data.exists())
