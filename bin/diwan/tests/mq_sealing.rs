@@ -15,6 +15,7 @@ use crate::support::remoting::Client;
 use crate::support::{compile_preload_library, diwan};
 
 const SEGMENT_BYTES: u64 = 16 << 20;
+const MESSAGE_BYTES: u64 = 1 << 20;
 
 fn log_status(queue: &QueueNode, field: &str) -> u64 {
     let status = queue.node.wait_for_ok("GET /raft/mq", "");
@@ -172,21 +173,24 @@ fn a_group_reads_sealed_messages_no_faster_than_the_replay_limit() {
     eventually_value(time_three_pulls, |time| *time >= Duration::from_secs(1));
 }
 
-#[test]
-fn producers_wait_while_sealing_is_behind() {
-    const MESSAGE_BYTES: u64 = 1 << 20;
-
-    let root = tempfile::tempdir().unwrap();
+/// Starts a node with small segments, and with a library of `tests/data` that disturbs sealing.
+fn start_with_preloaded_library(root: &std::path::Path, library: &str) -> QueueNode {
     let settings = format!("reserve_mb = 1\n[wal]\nsegment_bytes = {SEGMENT_BYTES}\n");
-    let mut queue = start_queue_with(root.path(), &settings);
+    let mut queue = start_queue_with(root, &settings);
     queue.wait_for_current_version();
 
     let mut program = diwan();
-    let library = compile_preload_library("slow_sealing", root.path());
-    program.env("LD_PRELOAD", library);
+    program.env("LD_PRELOAD", compile_preload_library(library, root));
     queue.node.restart_with(program);
     queue.node.wait_for_ready();
     queue.node.wait_for_ok("GET /mq/v1/topics", "");
+    queue
+}
+
+#[test]
+fn producers_wait_while_sealing_is_behind() {
+    let root = tempfile::tempdir().unwrap();
+    let queue = start_with_preloaded_library(root.path(), "slow_sealing");
 
     let mut client = queue.connect();
     let body = vec![7; MESSAGE_BYTES as usize];
@@ -198,6 +202,45 @@ fn producers_wait_while_sealing_is_behind() {
         let backlog_bytes = sent_bytes.saturating_sub(sealed_bytes);
         assert!(backlog_bytes <= 4 * SEGMENT_BYTES, "{backlog_bytes} bytes");
     }
+}
+
+#[test]
+fn producers_do_not_wait_while_sealing_fails_and_the_size_of_the_log_is_reported() {
+    const FAILURE: &str = "cannot write a segment";
+
+    let root = tempfile::tempdir().unwrap();
+    let queue = start_with_preloaded_library(root.path(), "failing_sealing");
+    let read_metric = |name: &str| -> u64 {
+        let metrics = queue.node.wait_for_ok("GET /metrics", "");
+        let line = metrics.lines().find(|line| line.starts_with(name)).unwrap();
+        line.rsplit_once(' ').unwrap().1.parse().unwrap()
+    };
+    let mut client = queue.connect();
+    let body = vec![7; MESSAGE_BYTES as usize];
+    let mut send = || send_message(&mut client, &[("b", "busy"), ("i", "")], &body);
+
+    for _ in 0..3 * SEGMENT_BYTES / MESSAGE_BYTES {
+        send();
+    }
+    queue.node.wait_for_log(FAILURE, 1);
+    let delayed_count = read_metric("diwan_mq_sends_delayed_total");
+
+    // These sends accompany a whole retry.
+    let failure_count = queue.node.log().matches(FAILURE).count();
+    eventually_value(
+        || {
+            send();
+            std::thread::sleep(Duration::from_millis(100));
+            queue.node.log().matches(FAILURE).count()
+        },
+        |count| *count > failure_count,
+    );
+
+    assert_eq!(read_metric("diwan_mq_sends_delayed_total"), delayed_count);
+    eventually_value(
+        || read_metric("diwan_mq_log_bytes"),
+        |log_bytes| *log_bytes > 3 * SEGMENT_BYTES,
+    );
 }
 
 #[test]

@@ -100,8 +100,10 @@ impl MessageLog {
             Err(Rejection::DiskFull.into())
         } else {
             let entry_bytes = batch.messages.as_bytes().len() as u64;
-            self.0.throttle.admit(entry_bytes, started).await;
-            self.store_messages(batch, log).await
+            match self.0.throttle.admit(&topic, entry_bytes, started).await {
+                Ok(()) => self.store_messages(batch, log).await,
+                Err(error) => Err(SubmitError::NotDone(error.to_string()).into()),
+            }
         };
         debug_log::log_stored(&topic, &logged_ids, &result);
 

@@ -1,5 +1,6 @@
 //! Seals the log, writes this node's segment files, and truncates the log afterwards.
 
+use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
@@ -30,11 +31,30 @@ impl MessageLog {
         loop {
             let unwritten = self.state().lock().first_unwritten().copied();
             let pause = match unwritten {
-                Some(segment) => self.write_when_ready(segment).await,
+                Some(segment) => tokio::select! {
+                    pause = self.write_when_ready(segment) => pause,
+                    never = self.measure_log_repeatedly() => match never {},
+                },
                 None => self.seal_or_snapshot_if_due(&mut progress).await,
             };
             sleep(pause).await;
         }
+    }
+
+    /// Keeps the reported size of the log current while a segment's write is slow or hangs.
+    async fn measure_log_repeatedly(&self) -> Infallible {
+        loop {
+            sleep(REPEAT_INTERVAL).await;
+            self.measure_log(&self.0.log.truncation_points().await);
+        }
+    }
+
+    fn measure_log(&self, truncation_points: &[u64]) {
+        let newest_index = self.state().lock().last_applied_index();
+        let start = truncation_points.first().copied().unwrap_or(newest_index);
+        let log_bytes = self.0.log.disk_bytes(start + 1..newest_index + 1);
+
+        self.lock_usage().log_bytes = log_bytes;
     }
 
     /// Returns the size at which this log is sealed. All logs of the queue share the files of the
@@ -62,6 +82,8 @@ impl MessageLog {
         let repair_target = self.0.log.truncation_target().await;
         let truncation_points = self.0.log.truncation_points().await;
         let started = Instant::now();
+        self.measure_log(&truncation_points);
+
         // A repeated seal changes nothing, but its entry lets an idle log take another snapshot.
         let repair_seal = repair_target.filter(|target| {
             *target > sealed_index || truncation_points.last() >= Some(&newest_index)
@@ -77,10 +99,6 @@ impl MessageLog {
                 is_leader: self.is_leader(),
                 is_low_on_disk: self.low_disk_status().0,
             };
-            let start = truncation_points
-                .first()
-                .map_or(newest_index, |start| *start);
-            self.lock_usage().log_bytes = (log.bytes)(start + 1..newest_index + 1);
             (
                 log.needs_snapshot(),
                 log.seal_through().or(repair_seal).filter(|_| is_enabled),
@@ -124,6 +142,8 @@ impl MessageLog {
         self.lock_usage().is_sealing_failing = result.is_err();
         if let Err(error) = result {
             self.0.throttle.lift();
+            self.measure_log(&self.0.log.truncation_points().await);
+
             let segment = segment.last;
             tracing::warn!(%error, segment, "cannot write a segment of the queue; its messages stay in the log");
             return RETRY_INTERVAL;
@@ -142,9 +162,13 @@ impl MessageLog {
             return Ok(());
         };
 
-        let throttle = self.0.throttle.clone();
-        let backlog_bytes = log.disk_bytes(segment.first..state.last_applied_index() + 1);
-        throttle.start_segment(backlog_bytes, self.seal_bytes());
+        // Sends do not wait for a retry, which may fail again.
+        let is_retry = self.lock_usage().is_sealing_failing;
+        let throttle = (!is_retry).then(|| self.0.throttle.clone());
+        if let Some(throttle) = &throttle {
+            let backlog_bytes = log.disk_bytes(segment.first..state.last_applied_index() + 1);
+            throttle.start_segment(backlog_bytes, self.seal_bytes());
+        }
 
         run_blocking(move || {
             // The log may start after the segment's first entry. That is harmless unless a retained
@@ -161,7 +185,7 @@ impl MessageLog {
             // Entries that are not commands, such as changes of membership, are skipped.
             let entries = (first..=segment.last).filter_map(|index| {
                 let entry = log.read(index).transpose()?;
-                if let Ok((_, data)) = &entry {
+                if let (Some(throttle), Ok((_, data))) = (&throttle, &entry) {
                     throttle.record_sealed(data.len() as u64);
                 }
 

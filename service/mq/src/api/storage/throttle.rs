@@ -4,13 +4,21 @@
 //! When the node starts to write a segment, sends may still fill the backlog up to its limit. Beyond
 //! that, they get half as many bytes as the node seals. A long backlog, such as the log of an older
 //! release, therefore shrinks while sends continue.
+//!
+//! Sends wait in one line for each topic and thread, and the lines take turns. A connection stays
+//! on its thread, so its sends to a topic keep their order.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
+
+use crate::state::Name;
 
 /// The backlog up to which sends do not wait, in segments.
 const BACKLOG_SEGMENTS: u64 = 2;
@@ -19,6 +27,9 @@ const BACKLOG_BYTES_MIN: u64 = 32 << 20;
 /// Time without progress of sealing after which sends no longer wait. It is shorter than the
 /// clients' 3 s timeout.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which a send that is still behind others is rejected, so that its producer gets a
+/// response before its own timeout. A stall that began earlier has released the send by then.
+const LINE_TIMEOUT: Duration = Duration::from_millis(2_250);
 /// Waiting sends are woken each time the allowance has grown by this much.
 const WAKE_STEP_BYTES: u64 = 256 << 10;
 
@@ -37,6 +48,15 @@ impl Allowance {
     fn request(&mut self, bytes: u64) -> u64 {
         self.requested += bytes;
         self.requested - bytes
+    }
+
+    /// Counts a new send if it need not wait.
+    fn request_if_allowed(&mut self, bytes: u64, now: Instant) -> bool {
+        let is_allowed = self.blocked_until(self.requested, now).is_none();
+        if is_allowed {
+            self.request(bytes);
+        }
+        is_allowed
     }
 
     /// Returns the latest time until which the send at `position` waits, unless it may proceed.
@@ -66,27 +86,68 @@ impl Allowance {
     }
 }
 
+/// The send that holds this lock is the first in its line. The lock is fair.
+type Line = tokio::sync::Mutex<()>;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the node receives messages faster than it writes its segment files; the message was not stored"
+)]
+pub(in crate::api) struct SealingBehindError;
+
 /// Limits the sends that one log accepts through this node.
 #[derive(Default)]
 pub(in crate::api) struct SendThrottle {
     allowance: Mutex<Allowance>,
     allowance_changed: Notify,
+    lines: Mutex<HashMap<(ThreadId, Name), Weak<Line>>>,
     delayed_sends: AtomicU64,
 }
 
 impl SendThrottle {
     /// Waits until a send of `bytes` may be appended to the log. It has arrived at `now`.
-    pub(in crate::api) async fn admit(&self, bytes: u64, now: Instant) {
-        let (position, is_blocked) = {
-            let mut allowance = self.allowance.lock();
-            let position = allowance.request(bytes);
-            (position, allowance.blocked_until(position, now).is_some())
+    pub(in crate::api) async fn admit(
+        &self,
+        topic: &Name,
+        bytes: u64,
+        now: Instant,
+    ) -> Result<(), SealingBehindError> {
+        let Some(line) = self.admit_or_join_line(topic, bytes, now) else {
+            return Ok(());
         };
 
-        if is_blocked {
-            self.delayed_sends.fetch_add(1, Relaxed);
-            Box::pin(self.wait_for_turn(position)).await;
+        self.delayed_sends.fetch_add(1, Relaxed);
+        Box::pin(self.wait_in_line(&line, bytes, now + LINE_TIMEOUT)).await
+    }
+
+    /// Returns the line in which the send must wait, if any.
+    fn admit_or_join_line(&self, topic: &Name, bytes: u64, now: Instant) -> Option<Arc<Line>> {
+        let mut lines = self.lines.lock();
+        lines.retain(|_, line| line.strong_count() > 0);
+
+        // Sends that the end of the limit has released may not have continued yet.
+        if lines.is_empty() && self.allowance.lock().request_if_allowed(bytes, now) {
+            return None;
         }
+
+        let key = (thread::current().id(), topic.clone());
+        let line = lines.get(&key).and_then(Weak::upgrade).unwrap_or_default();
+        lines.insert(key, Arc::downgrade(&line));
+        Some(line)
+    }
+
+    async fn wait_in_line(
+        &self,
+        line: &Line,
+        bytes: u64,
+        deadline: Instant,
+    ) -> Result<(), SealingBehindError> {
+        let first_place = timeout_at(deadline, line.lock()).await;
+        let _first_place = first_place.map_err(|_| SealingBehindError)?;
+
+        let position = self.allowance.lock().request(bytes);
+        self.wait_for_turn(position).await;
+        Ok(())
     }
 
     async fn wait_for_turn(&self, position: u64) {
@@ -135,8 +196,8 @@ impl SendThrottle {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Waker};
+    use std::pin::Pin;
+    use std::task::{Context, Poll, Waker};
 
     use super::*;
 
@@ -199,23 +260,81 @@ mod tests {
         }
     }
 
+    fn exhausted_throttle() -> SendThrottle {
+        let throttle = SendThrottle::default();
+        throttle.start_segment(10 * SEGMENT_BYTES, SEGMENT_BYTES);
+        throttle
+    }
+
+    /// Returns whether the send is accepted.
+    async fn admit(throttle: &SendThrottle, topic: &str, bytes: u64) -> bool {
+        let topic = Name::from(topic);
+        throttle.admit(&topic, bytes, Instant::now()).await.is_ok()
+    }
+
+    fn poll<F: Future>(future: &mut Pin<Box<F>>) -> Poll<F::Output> {
+        future
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[tokio::test]
+    async fn a_new_send_does_not_overtake_released_ones() {
+        let throttle = exhausted_throttle();
+        let mut sends = [(); 4].map(|()| Box::pin(admit(&throttle, "orders", 100)));
+        assert!(poll(&mut sends[0]).is_pending());
+        assert!(poll(&mut sends[1]).is_pending());
+
+        throttle.lift();
+        assert!(poll(&mut sends[2]).is_pending());
+        assert!(poll(&mut sends[1]).is_pending());
+        for send in &mut sends {
+            assert_eq!(poll(send), Poll::Ready(true));
+        }
+        assert_eq!(throttle.delayed_send_count(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_send_to_another_topic_waits_for_only_one_send_of_a_flood() {
+        let throttle = exhausted_throttle();
+        let mut flood = [(); 10].map(|()| Box::pin(admit(&throttle, "logs", WAKE_STEP_BYTES)));
+        assert!(flood.iter_mut().all(|send| poll(send).is_pending()));
+        let mut order = Box::pin(admit(&throttle, "orders", 100));
+        assert!(poll(&mut order).is_pending());
+
+        throttle.record_sealed(2 * WAKE_STEP_BYTES + 2);
+        assert_eq!(poll(&mut flood[0]), Poll::Ready(true));
+        assert!(poll(&mut flood[1]).is_pending());
+        assert_eq!(poll(&mut order), Poll::Ready(true));
+    }
+
+    #[tokio::test]
+    async fn a_send_that_stays_behind_others_is_rejected_and_uses_no_allowance() {
+        let throttle = exhausted_throttle();
+        let mut first = Box::pin(admit(&throttle, "orders", 100));
+        assert!(poll(&mut first).is_pending());
+
+        let topic = Name::from("orders");
+        let second = throttle.admit(&topic, 100, Instant::now() - LINE_TIMEOUT);
+        assert!(second.await.is_err());
+        assert_eq!(throttle.allowance.lock().requested, 100);
+    }
+
     #[tokio::test]
     async fn a_waiting_send_is_counted_and_continues_when_sealing_advances_or_fails() {
-        let mut context = Context::from_waker(Waker::noop());
         let releases: [fn(&SendThrottle); 2] = [
             |throttle| throttle.record_sealed(2 * WAKE_STEP_BYTES),
             SendThrottle::lift,
         ];
 
         for release in releases {
-            let throttle = SendThrottle::default();
-            throttle.start_segment(10 * SEGMENT_BYTES, SEGMENT_BYTES);
-            let mut admission = pin!(throttle.admit(100, Instant::now()));
-            assert!(admission.as_mut().poll(&mut context).is_pending());
+            let throttle = exhausted_throttle();
+            let mut admission = Box::pin(admit(&throttle, "orders", 100));
+            assert!(poll(&mut admission).is_pending());
             assert_eq!(throttle.delayed_send_count(), 1);
 
             release(&throttle);
-            assert!(admission.poll(&mut context).is_ready());
+            assert_eq!(poll(&mut admission), Poll::Ready(true));
         }
     }
 
