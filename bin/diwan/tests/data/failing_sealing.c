@@ -1,4 +1,4 @@
-// Makes the last sync of a queue segment that is being written fail after a second, when loaded with
+// Makes the last sync of a queue segment that is being written fail after 2 s, when loaded with
 // LD_PRELOAD.
 #include <errno.h>
 #include <limits.h>
@@ -13,7 +13,7 @@ int fsync(int descriptor) {
     snprintf(link, sizeof link, "/proc/self/fd/%d", descriptor);
 
     if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/.sealing")) {
-        sleep(1);
+        sleep(2);
         errno = EIO;
         return -1;
     }
