@@ -30,6 +30,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a send that is still behind others is rejected, so that its producer gets a
 /// response before its own timeout. A stall that began earlier has released the send by then.
 const LINE_TIMEOUT: Duration = Duration::from_millis(2_250);
+/// The size of the sends that a line passes in one turn. With one send per turn, a flood of large
+/// messages would starve a topic with many small ones.
+const TURN_BYTES: u64 = 64 << 10;
 /// Waiting sends are woken each time the allowance has grown by this much.
 const WAKE_STEP_BYTES: u64 = 256 << 10;
 
@@ -86,8 +89,9 @@ impl Allowance {
     }
 }
 
-/// The send that holds this lock is the first in its line. The lock is fair.
-type Line = tokio::sync::Mutex<()>;
+/// The send that holds this fair lock is the first in its line. The value is the number of bytes
+/// that remain of the line's turn.
+type Line = tokio::sync::Mutex<u64>;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -143,10 +147,15 @@ impl SendThrottle {
         deadline: Instant,
     ) -> Result<(), SealingBehindError> {
         let first_place = timeout_at(deadline, line.lock()).await;
-        let _first_place = first_place.map_err(|_| SealingBehindError)?;
+        let mut turn_bytes = first_place.map_err(|_| SealingBehindError)?;
 
         let position = self.allowance.lock().request(bytes);
-        self.wait_for_turn(position).await;
+        if *turn_bytes < bytes {
+            self.wait_for_turn(position).await;
+            *turn_bytes = TURN_BYTES;
+        }
+
+        *turn_bytes = turn_bytes.saturating_sub(bytes);
         Ok(())
     }
 
@@ -295,17 +304,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_send_to_another_topic_waits_for_only_one_send_of_a_flood() {
+    async fn small_sends_to_another_topic_wait_for_only_one_send_of_a_flood() {
         let throttle = exhausted_throttle();
         let mut flood = [(); 10].map(|()| Box::pin(admit(&throttle, "logs", WAKE_STEP_BYTES)));
         assert!(flood.iter_mut().all(|send| poll(send).is_pending()));
-        let mut order = Box::pin(admit(&throttle, "orders", 100));
-        assert!(poll(&mut order).is_pending());
+        let mut orders = [(); 11].map(|()| Box::pin(admit(&throttle, "orders", TURN_BYTES / 10)));
+        assert!(orders.iter_mut().all(|send| poll(send).is_pending()));
 
         throttle.record_sealed(2 * WAKE_STEP_BYTES + 2);
         assert_eq!(poll(&mut flood[0]), Poll::Ready(true));
         assert!(poll(&mut flood[1]).is_pending());
-        assert_eq!(poll(&mut order), Poll::Ready(true));
+        for order in &mut orders[..10] {
+            assert_eq!(poll(order), Poll::Ready(true));
+        }
+        assert!(poll(&mut orders[10]).is_pending());
     }
 
     #[tokio::test]
