@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::mq::{QueueNode, SEND_FIELDS, pull_fields, start_queue_with};
 use crate::mq_groups::{override_fields, send_message};
-use crate::mq_segments::segment_files;
+use crate::mq_segments::{read_metric, segment_files, wait_for_metric};
 use crate::support::remoting::Client;
 use crate::support::{compile_preload_library, diwan};
 
@@ -207,14 +207,10 @@ fn producers_wait_while_sealing_is_behind() {
 #[test]
 fn producers_do_not_wait_while_sealing_fails_and_the_size_of_the_log_is_reported() {
     const FAILURE: &str = "cannot write a segment";
+    const DELAYED: &str = "diwan_mq_sends_delayed_total";
 
     let root = tempfile::tempdir().unwrap();
     let queue = start_with_preloaded_library(root.path(), "failing_sealing");
-    let read_metric = |name: &str| -> u64 {
-        let metrics = queue.node.wait_for_ok("GET /metrics", "");
-        let line = metrics.lines().find(|line| line.starts_with(name)).unwrap();
-        line.rsplit_once(' ').unwrap().1.parse().unwrap()
-    };
     let mut client = queue.connect();
     let body = vec![7; MESSAGE_BYTES as usize];
     let mut send = || send_message(&mut client, &[("b", "busy"), ("i", "")], &body);
@@ -223,7 +219,7 @@ fn producers_do_not_wait_while_sealing_fails_and_the_size_of_the_log_is_reported
         send();
     }
     queue.node.wait_for_log(FAILURE, 1);
-    let delayed_count = read_metric("diwan_mq_sends_delayed_total");
+    let delayed_count = read_metric(&queue.node, DELAYED);
 
     // These sends accompany a whole retry.
     let failure_count = queue.node.log().matches(FAILURE).count();
@@ -236,11 +232,10 @@ fn producers_do_not_wait_while_sealing_fails_and_the_size_of_the_log_is_reported
         |count| *count > failure_count,
     );
 
-    assert_eq!(read_metric("diwan_mq_sends_delayed_total"), delayed_count);
-    eventually_value(
-        || read_metric("diwan_mq_log_bytes"),
-        |log_bytes| *log_bytes > 3 * SEGMENT_BYTES,
-    );
+    assert_eq!(read_metric(&queue.node, DELAYED), delayed_count);
+    wait_for_metric(&queue.node, "diwan_mq_log_bytes", |log_bytes| {
+        log_bytes > (3 * SEGMENT_BYTES) as f64
+    });
 }
 
 #[test]

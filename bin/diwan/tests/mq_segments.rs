@@ -132,11 +132,15 @@ fn metric_value(metrics: &str, name: &str) -> f64 {
     value.map_or(f64::NAN, |value| value.parse().unwrap())
 }
 
+pub fn read_metric(node: &Node, name: &str) -> f64 {
+    metric_value(&node.wait_for_ok("GET /metrics", ""), name)
+}
+
 #[track_caller]
 pub fn wait_for_metric(node: &Node, name: &str, is_wanted: impl Fn(f64) -> bool) {
     // A request to a store that does not respond fails only after its retries.
     eventually_within(6 * wait_timeout(), name, || {
-        let value = metric_value(&node.wait_for_ok("GET /metrics", ""), name);
+        let value = read_metric(node, name);
         is_wanted(value).then_some(()).ok_or(value)
     });
 }

@@ -192,6 +192,11 @@ fn collect_storage_readings(logs: &[MessageLog], readings: &Readings) {
             sum(&MessageLog::delayed_send_count),
         ),
         (
+            "diwan_mq_sends_rejected_total",
+            "Send requests that were rejected because they waited too long for this node's sealing",
+            sum(&MessageLog::rejected_send_count),
+        ),
+        (
             "diwan_mq_tier_failing",
             "1 if this node's last attempt to upload, check or delete a segment in mq.tier failed, otherwise 0",
             u64::from(

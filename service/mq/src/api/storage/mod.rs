@@ -67,6 +67,11 @@ impl MessageLog {
         self.0.throttle.delayed_send_count()
     }
 
+    /// Returns the number of send requests that were rejected after waiting too long for sealing.
+    pub fn rejected_send_count(&self) -> u64 {
+        self.0.throttle.rejected_send_count()
+    }
+
     fn lock_usage(&self) -> MutexGuard<'_, StorageUsage> {
         self.0.usage.lock()
     }

@@ -106,6 +106,7 @@ pub(in crate::api) struct SendThrottle {
     allowance_changed: Notify,
     lines: Mutex<HashMap<(ThreadId, Name), Weak<Line>>>,
     delayed_sends: AtomicU64,
+    rejected_sends: AtomicU64,
 }
 
 impl SendThrottle {
@@ -147,7 +148,10 @@ impl SendThrottle {
         deadline: Instant,
     ) -> Result<(), SealingBehindError> {
         let first_place = timeout_at(deadline, line.lock()).await;
-        let mut turn_bytes = first_place.map_err(|_| SealingBehindError)?;
+        let Ok(mut turn_bytes) = first_place else {
+            self.rejected_sends.fetch_add(1, Relaxed);
+            return Err(SealingBehindError);
+        };
 
         let position = self.allowance.lock().request(bytes);
         if *turn_bytes < bytes {
@@ -200,6 +204,10 @@ impl SendThrottle {
 
     pub(super) fn delayed_send_count(&self) -> u64 {
         self.delayed_sends.load(Relaxed)
+    }
+
+    pub(super) fn rejected_send_count(&self) -> u64 {
+        self.rejected_sends.load(Relaxed)
     }
 }
 
@@ -329,6 +337,7 @@ mod tests {
         let topic = Name::from("orders");
         let second = throttle.admit(&topic, 100, Instant::now() - LINE_TIMEOUT);
         assert!(second.await.is_err());
+        assert_eq!(throttle.rejected_send_count(), 1);
         assert_eq!(throttle.allowance.lock().requested, 100);
     }
 
