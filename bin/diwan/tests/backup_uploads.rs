@@ -129,6 +129,35 @@ fn format_time(time_ms: &Value) -> String {
 }
 
 #[test]
+fn a_disaster_loses_at_most_the_upload_interval_and_one_second() {
+    const UPLOAD_INTERVAL_S: u64 = 3;
+
+    let root = tempfile::tempdir().unwrap();
+    let node = uploading_node("config", root.path().join("backups").display())
+        .env("DIWAN__BACKUP__UPLOAD_INTERVAL_SECONDS", UPLOAD_INTERVAL_S)
+        .start_on_host(&root.path().join("data"), &free_host());
+    node.wait_for_groups();
+    wait_for_backup(&node, 1);
+
+    let mut versions = 0..;
+    let mut upload_new_version = || {
+        put_config(&node, &versions.next().unwrap().to_string());
+        let chain = wait_for_upload(&node, "config");
+        chain["until_ms"].as_u64().unwrap()
+    };
+
+    // A write just after an upload waits longest. A busy machine may delay single uploads.
+    let mut previous_ms = upload_new_version();
+    eventually_value(
+        || {
+            let until_ms = upload_new_version();
+            until_ms - std::mem::replace(&mut previous_ms, until_ms)
+        },
+        |gap_ms| gap_ms / 1_000 == UPLOAD_INTERVAL_S,
+    );
+}
+
+#[test]
 fn a_moment_is_restored_from_the_encrypted_uploads_of_two_leaders() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
