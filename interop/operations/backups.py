@@ -12,12 +12,10 @@ from .history import now_s
 from .invariants import Invariant, Violation, expect, expect_success, require, succeeds
 from .node import Node, has_setting
 from .scenario import Scenario
-from .workloads.messages import BROKER_NAME, LargeMessages
+from .workloads.messages import BROKER_NAME, SEGMENT_FILL_MIB, LargeMessages
 
 BACKUP_FILE = "backup.diwan"
 GRACE_SETTING = "mq.tier_grace_hours"
-# This amount of messages seals one more segment.
-SEGMENT_FILL_MIB = 18
 
 
 def restore_copy(scenario: Scenario) -> None:

@@ -14,13 +14,13 @@ from .history import log
 from .invariants import Invariant, expect
 from .node import Node
 from .scenario import Scenario
+from .workloads.messages import SEGMENT_FILL_MIB
 
 # The exit codes of docs/operations/server.md with which a node rejects its data directory.
 REJECTED_DIRECTORY_CODES = {4, 5, 6, 7}
 TELEMETRY_DIRECTORIES = ("metrics", "observe")
 ZIPKIN_PORT = 9411
 BLOCK_BYTES = 4096
-SEGMENT_FILL_MIB = 18
 
 
 class Reaction(enum.Enum):

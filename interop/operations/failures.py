@@ -12,10 +12,9 @@ from .history import log, now_s
 from .invariants import Invariant
 from .node import DISK_BYTES, NODE_PORT
 from .scenario import Scenario
+from .workloads.messages import SEGMENT_FILL_MIB
 
 DAY_S = 24 * 60 * 60
-# This amount of messages seals one more segment.
-SEGMENT_FILL_MIB = 18
 HUNG_STORE_LATENCY_S = 15
 
 

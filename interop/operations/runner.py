@@ -21,13 +21,31 @@ from .invariants import REQUEST_ERRORS, Invariant, Violation, expect, expect_emp
 from .plan import Plan, Step, Storage
 from .scenario import Scenario
 from .workloads import WORKLOADS
-from .workloads.messages import LargeMessages
+from .workloads.messages import SEGMENT_FILL_MIB, LargeMessages
 
-# This amount seals two segments, after which the first one is no longer in the log.
-INITIAL_FILL_MIB = 36
 LEADING_VICTIM_PROBABILITY = 0.7
 RESULT_FILE = "result.txt"
 PASSED = "passed"
+
+
+def truncate_queue_log(cluster: Cluster, large_messages: LargeMessages) -> None:
+    """Fills two segments, after which the first one is no longer in the log of any node."""
+    first = cluster.members[0]
+    index = first.get("/raft/mq")["committed"]
+
+    def list_without_snapshot() -> object:
+        return [node for node in cluster.members if node.get("/raft/mq")["snapshot"]["index"] <= index]
+
+    def list_untruncated() -> object:
+        return [node for node in cluster.members if node.get("/raft/mq")["compacted"] <= index]
+
+    # A log can start only at a snapshot. A node that takes none between the two seals would need a third seal.
+    log("filling the first segments")
+    large_messages.fill(first, SEGMENT_FILL_MIB)
+    expect_empty(Invariant.AVAILABILITY, "every node takes a snapshot of the queue", list_without_snapshot)
+
+    large_messages.fill(first, SEGMENT_FILL_MIB)
+    expect_empty(Invariant.AVAILABILITY, "every node truncates the queue's log", list_untruncated)
 
 
 def start(plan: Plan, cluster: Cluster, store: S3Server, binary: str) -> Scenario:
@@ -46,14 +64,7 @@ def start(plan: Plan, cluster: Cluster, store: S3Server, binary: str) -> Scenari
     scenario = Scenario(cluster, store, workloads, large_messages, binary, Random(plan.seed), victim=first, leader=first)
     checks.expect_progress(scenario)
 
-    log("filling the first segments")
-    index = first.get("/raft/mq")["committed"]
-    large_messages.fill(first, INITIAL_FILL_MIB)
-
-    def list_untruncated() -> object:
-        return [node for node in cluster.members if node.get("/raft/mq")["compacted"] <= index]
-
-    expect_empty(Invariant.AVAILABILITY, "every node truncates the queue's log", list_untruncated)
+    truncate_queue_log(cluster, large_messages)
     if plan.storage is not Storage.DISKS:
         expect(Invariant.AVAILABILITY, "a segment is uploaded", lambda: len(store.objects))
     return scenario

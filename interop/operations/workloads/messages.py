@@ -21,6 +21,8 @@ DELAY_TOLERANCE_S = 0.5
 # The time in which the nodes accept a jump of all clocks, which makes the waiting messages due.
 CLOCK_SETTLING_S = 10 * TIMEOUT_SCALE
 ORDERING_KEYS = 7
+# This amount of messages seals one more segment.
+SEGMENT_FILL_MIB = 18
 
 _audit_numbers = itertools.count()
 
