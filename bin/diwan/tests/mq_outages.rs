@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::slice;
 use std::time::Duration;
 
 use diwan_testkit::{Signal, eventually, free_host, wait_for_leader};
@@ -10,7 +11,7 @@ use diwan_wire_rocketmq::codes::{request as code, response};
 
 use crate::mq::{QueueNode, pop_fields, start_queue_with};
 use crate::mq_groups::{override_fields, send_message, start_with_orders_topic};
-use crate::mq_segments::{connect_to_broker, segment_files, start_queue_node};
+use crate::mq_segments::{connect_to_broker, segment_files, start_queue_node, truncate_queue_log};
 use crate::support::remoting::Client;
 
 pub const HALF: &str = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}shop\u{2}";
@@ -39,17 +40,13 @@ impl Outage {
         let mut client = queue.connect();
         let log_offset = send_message(&mut client, &[("i", properties)], b"unreadable");
 
-        // The second seal lets the node delete the log entries of the first segment.
-        for _ in 0..40 {
-            send_message(
-                &mut client,
-                &[("b", "filler"), ("i", "")],
-                &vec![7; 1 << 20],
-            );
-        }
-        queue
-            .node
-            .wait_for_json("/raft/mq", |log| log["compacted"].as_u64() > Some(15));
+        // With the entries in its log, the node would write the segment again.
+        let filler = vec![7; 1 << 20];
+        truncate_queue_log(slice::from_ref(&queue.node), 15, |_| {
+            for _ in 0..20 {
+                send_message(&mut client, &[("b", "filler"), ("i", "")], &filler);
+            }
+        });
         let file = segment_files(&queue.node).remove(0);
 
         queue.node.kill();

@@ -144,6 +144,24 @@ pub fn segment_files(node: &Node) -> Vec<PathBuf> {
     files
 }
 
+/// Makes each node truncate the queue's log after the entry `index`, which the first segment must
+/// contain. `fill_segment` is called with 0 and with 1, and must send more than a segment holds.
+pub fn truncate_queue_log(nodes: &[Node], index: u64, mut fill_segment: impl FnMut(u16)) {
+    // A log is truncated only at a snapshot that a later seal has passed. If all messages arrived
+    // before the first snapshot, the node would need a third seal.
+    fill_segment(0);
+    for node in nodes {
+        node.wait_for_json("/raft/mq", |log| {
+            log["snapshot"]["index"].as_u64() > Some(index)
+        });
+    }
+
+    fill_segment(1);
+    for node in nodes {
+        node.wait_for_json("/raft/mq", |log| log["compacted"].as_u64() > Some(index));
+    }
+}
+
 /// Starts two of three members, and sends 80 messages. Returns the members, and a function that
 /// starts the third, which can no longer catch up from the log.
 fn cluster_with_segments<'a>(
@@ -163,19 +181,11 @@ fn cluster_with_segments<'a>(
 
     third.kill();
 
-    // A log is truncated only at a snapshot that a later seal has passed.
-    send_numbered_messages(&first, 0..40);
-    for node in [&first, &second] {
-        node.wait_for_json("/raft/mq", |log| {
-            log["snapshot"]["index"].as_u64() > Some(30)
-        });
-    }
-
-    send_numbered_messages(&first, 40..80);
-    for node in [&first, &second] {
-        node.wait_for_json("/raft/mq", |log| log["compacted"].as_u64() > Some(30));
-    }
-    ([first, second], move || member(2))
+    let nodes = [first, second];
+    truncate_queue_log(&nodes, 30, |round| {
+        send_numbered_messages(&nodes[0], 40 * round..40 * (round + 1));
+    });
+    (nodes, move || member(2))
 }
 
 fn restore_and_start(root: &Path, backup: &str, settings: &[(&str, &str)]) -> Node {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
-use std::thread;
+use std::{slice, thread};
 
 use diwan_testkit::{
     Node, NodeBuilder, S3Health, S3Server, decode_output, eventually, eventually_value, free_host,
@@ -16,7 +16,7 @@ use crate::mq::{pop_fields, pull_fields};
 use crate::mq_groups::override_fields;
 use crate::mq_segments::{
     assert_has_messages, connect_to_broker, segment_files, send_numbered_messages,
-    start_queue_only, wait_for_metric,
+    start_queue_only, truncate_queue_log, wait_for_metric,
 };
 use crate::support::{diwan, node_builder};
 
@@ -56,12 +56,12 @@ impl TierFixture {
         node.wait_for_upgrade();
 
         // A segment takes up to 48 messages if they arrive before it is sealed.
-        for (numbers, tiered_mb) in [(0..34, 15), (34..68, 30)] {
-            send_numbered_messages(&node, numbers);
+        truncate_queue_log(slice::from_ref(&node), 30, |round| {
+            send_numbered_messages(&node, 34 * round..34 * (round + 1));
             wait_for_metric(&node, "diwan_mq_tiered_bytes", |value| {
-                value > f64::from(tiered_mb << 20)
+                value > f64::from(round + 1) * f64::from(15 << 20)
             });
-        }
+        });
         send_numbered_messages(&node, 68..MESSAGES.into());
 
         eventually("the files to be released", || {

@@ -13,7 +13,7 @@ use diwan_wire_rocketmq::codes::{request, response};
 use crate::mq::pull_fields;
 use crate::mq_segments::{
     assert_has_messages, connect_to_broker, segment_files as segments, send_numbered_messages,
-    wait_for_metric,
+    truncate_queue_log, wait_for_metric,
 };
 use crate::support::{diwan, node_builder};
 
@@ -105,10 +105,12 @@ fn base_snapshot(node: &Node, log: &str) -> PathBuf {
 
 fn fill_queue(nodes: &[Node]) {
     nodes[0].wait_for_upgrade();
-    send_numbered_messages(&nodes[wait_for_leader(nodes, "mq")], 0..MESSAGES.into());
-    for node in nodes {
-        eventually("a truncated log", || compacted_index(node, "mq") > 30);
-    }
+    let leader = &nodes[wait_for_leader(nodes, "mq")];
+    let half = u16::from(MESSAGES / 2);
+
+    truncate_queue_log(nodes, 30, |round| {
+        send_numbered_messages(leader, half * round..half * (round + 1));
+    });
 }
 
 /// Publishes enough releases for the first ones to be archived, and truncates the logs.
