@@ -39,6 +39,8 @@ class Release:
             raise argparse.ArgumentTypeError(f"{name} is not a recorded release")
 
     def module(self, name):
+        # The modules of a release may import the files next to them.
+        sys.path.append(str(self.directory))
         return importlib.import_module(f"{self.name}.{name}")
 
     def require_own_binary(self, binary):
