@@ -19,7 +19,7 @@ QUERIES = [
     "/config/v1/users", "/config/v1/grants", "/config/v1/namespaces", "/config/v1/proposals",
     *(f"/config/v1/proposals/{{{name}}}" for name in ("approved", "rejected", "outdated", "open", "deletion")),
     LIMITS, GATEWAY_FILE, f"{GATEWAY_FILE}/releases",
-    "/lanes", "/zone-affinity", f"/instances/{DRAINED_HOST}",
+    "/lanes", "/zone-affinity",
     "/metrics/v1/config", "/metrics/v1/receivers",
     "/mq/v1/topics/audit",
 ]
@@ -73,8 +73,13 @@ def read_state(node: NodeWithConsole, made: Json) -> Json:
     # The version of an object is opaque, so a later release may compute another one.
     state = {query: without_key(node.ask("admin", "GET", query.format(**made)), "version") for query in QUERIES}
 
+    # The other fields of a drain depend on the clock.
+    drain = node.ask("admin", "GET", f"/instances/{DRAINED_HOST}")[1].get("drain")
+    state["start of the drain"] = drain and drain["started_ms"]
+
     # A node may forget a silence that has expired.
     state["silences"] = [silence for silence in node.get("/metrics/v1/silences")["silences"] if silence["ends_ms"] > FAR_MS]
+
     state["stage"] = node.ask("nacos", "GET", "/nacos/v1/cs/configs?tenant=dev&group=PAY&dataId=stage")[1]
     state["orders"] = node.get("/mq/v1/topics/orders/messages?from_ms=0")["messages"]
     return state
