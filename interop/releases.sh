@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034
 # Builds earlier releases from the repository's history. Source this file in interop/, after ../.ci/steps.sh.
 
-LAST_RELEASE=cb9f411f
+LAST_RELEASE=95008b73
 
 # build_release COMMIT DIRECTORY
 build_release() {
@@ -12,9 +12,10 @@ build_release() {
     (cd "$directory" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build --locked --bin diwan)
 }
 
-# provide_release COMMIT: builds the release and exports its binary as RELEASED_DIWAN, unless that is already set.
+# provide_release COMMIT: builds the release and exports its binary as RELEASED_DIWAN. If that is already set, it
+# must name the binary of the last release, so only earlier releases are built.
 provide_release() {
-    [ -z "${RELEASED_DIWAN:-}" ] || return 0
+    [[ -z ${RELEASED_DIWAN:-} || $1 != "$LAST_RELEASE" ]] || return 0
     local directory
     directory=$(realpath -m "${CARGO_TARGET_DIR:-../target}/release-$1")
 

@@ -1,12 +1,15 @@
 //! Tests a rolling upgrade under load, from the release whose binary is in `RELEASED_DIWAN`.
 
 use std::collections::BTreeSet;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_testkit::{Cluster, Node, diwan_command, eventually, eventually_value, raw_http_request};
+use diwan_testkit::{
+    Cluster, Node, diwan_command, eventually, eventually_value, free_host, raw_http_request,
+};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -19,6 +22,8 @@ const SNAPSHOT_GROUPS: [&str; 6] = ["config", "mq", "job", "saga", "tx", "quota"
 
 /// The version of the `config` log from which a user can be limited to namespaces.
 const USER_NAMESPACES_SINCE: u64 = 4;
+/// The version of the `config` log in release 0.3.0, which added all that [`store_rules`] writes.
+const RULES_SINCE: u64 = 5;
 
 /// The kind, number and response of each acknowledged write.
 type Acknowledged = Mutex<Vec<(&'static str, usize, Value)>>;
@@ -260,6 +265,107 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
                 "{upgraded} upgraded"
             );
         }
+    }
+}
+
+#[test]
+#[ignore = "needs RELEASED_DIWAN"]
+fn grants_lanes_drains_and_silences_survive_a_rolling_upgrade() {
+    let root = tempfile::tempdir().unwrap();
+    let mut nodes = start_released_cluster(root.path(), "DIWAN__RAFT__SNAPSHOT_KEEP_ENTRIES", "0");
+    nodes[0].wait_for_ok("PUT /config/v1/users/ann", r#"{"password":"open-sesame"}"#);
+    let released_version = nodes[0].get("/raft/config")["program_version"].as_u64();
+    let release_supports_rules = released_version.unwrap() >= RULES_SINCE;
+
+    // Each round writes through all nodes. A cluster with a release before 0.3.0 accepts the writes
+    // only after the upgrade.
+    let mut instances = Vec::new();
+    for upgraded in 0..=nodes.len() {
+        if let Some(index) = upgraded.checked_sub(1) {
+            assert_eq!(nodes[index].stop(), Some(0), "{}", nodes[index].log());
+            nodes[index].restart_with(diwan());
+            nodes.iter().for_each(Node::wait_for_roles);
+        }
+        if !release_supports_rules && upgraded < nodes.len() {
+            continue;
+        }
+
+        nodes.iter().for_each(Node::wait_for_upgrade);
+        for node in nodes.iter() {
+            assert_has_rules(node, &instances);
+        }
+
+        for node in nodes.iter() {
+            // The drain of an instance ends if it fails its health check and then recovers.
+            let instance = TcpListener::bind((free_host(), 0)).unwrap();
+            store_rules(node, instances.len(), instance.local_addr().unwrap());
+            instances.push(instance.local_addr().unwrap());
+            std::thread::spawn(move || instance.incoming().for_each(drop));
+        }
+
+        // The next node restarts from these snapshots.
+        for node in nodes.iter() {
+            assert_has_rules(node, &instances);
+            for group in ["config", "registry", "metrics"] {
+                node.wait_for_ok(&format!("POST /raft/{group}/snapshot"), "");
+            }
+        }
+    }
+}
+
+/// Stores a grant, a protected namespace, a lane, a silence, a scrape job and a drain.
+fn store_rules(node: &Node, number: usize, instance: SocketAddr) {
+    let name = format!("rule-{number}");
+    let grant = format!("PUT /config/v1/users/ann/grants/@jobs/{name}");
+    node.wait_for_ok(&grant, r#"{"write":true}"#);
+
+    let item = format!("PUT /config/v1/items/{name}/G/limits");
+    node.wait_for_ok(&item, r#"{"content":"0"}"#);
+    node.wait_for_ok(&format!("PUT /config/v1/namespaces/{name}/protection"), "");
+
+    // A request whose outcome was unknown may have created the lane.
+    let lane = json!({ "name": name, "members": [format!("version={name}")] });
+    node.wait_for_response("POST /lanes", &lane.to_string(), |status, body| {
+        status == 200 || body.contains("already_exists")
+    });
+
+    let silence = json!({ "selector": format!("team=\"{name}\""), "duration_ms": 86_400_000 });
+    node.wait_for_ok("POST /metrics/v1/silences", &silence.to_string());
+    let file = json!({ "text": format!("scrape_configs: [{{job_name: {name}}}]") });
+    node.wait_for_ok("PUT /metrics/v1/config", &file.to_string());
+
+    let ip = instance.ip();
+    let port = instance.port();
+    let nacos = format!("{}:8848", node.host);
+    let register = format!(
+        "POST /nacos/v1/ns/instance?serviceName={name}&ip={ip}&port={port}&ephemeral=false"
+    );
+    eventually_value(
+        || raw_http_request(&nacos, &register, "Host: nacos\r\n", ""),
+        |response| matches!(response, Some((200, _))),
+    );
+    node.wait_for_ok(&format!("POST /instances/{ip}/drain?force=true"), "");
+}
+
+/// Waits until the node has all that [`store_rules`] has written for these instances.
+fn assert_has_rules(node: &Node, instances: &[SocketAddr]) {
+    for (number, instance) in instances.iter().enumerate() {
+        let name = format!("rule-{number}");
+        node.wait_for_text("GET /config/v1/grants", &format!("\"{name}\""));
+        node.wait_for_text("GET /metrics/v1/silences", &format!("{name}\\\""));
+        node.wait_for_ok(&format!("GET /lanes/{name}"), "");
+        node.wait_for_json(&format!("/instances/{}", instance.ip()), |instance| {
+            instance["drain"].is_object()
+        });
+
+        let publish = format!("PUT /config/v1/items/{name}/G/limits");
+        node.wait_for_response(&publish, r#"{"content":"1"}"#, |_, body| {
+            body.contains("approval_required")
+        });
+    }
+
+    if let Some(last) = instances.len().checked_sub(1) {
+        node.wait_for_text("GET /metrics/v1/config", &format!("rule-{last}}}"));
     }
 }
 
