@@ -110,6 +110,13 @@ fn start_released_cluster(root: &Path, name: &str, value: &str) -> Cluster {
     cluster
 }
 
+fn upgrade_node(nodes: &mut Cluster, index: usize) {
+    assert_eq!(nodes[index].stop(), Some(0), "{}", nodes[index].log());
+    nodes[index].restart_with(diwan());
+    // A log that the release lacks cannot commit before the other nodes are upgraded.
+    nodes.iter().for_each(Node::wait_for_roles);
+}
+
 #[test]
 #[ignore = "needs RELEASED_DIWAN"]
 fn a_rolling_upgrade_under_load_loses_nothing() {
@@ -204,10 +211,7 @@ fn passwords_keys_and_tokens_stay_valid_through_a_rolling_upgrade() {
     let mut tokens = Vec::new();
     for upgraded in 0..=nodes.len() {
         if let Some(index) = upgraded.checked_sub(1) {
-            assert_eq!(nodes[index].stop(), Some(0), "{}", nodes[index].log());
-            nodes[index].restart_with(diwan());
-            // A log that the release lacks cannot commit before the other nodes are upgraded.
-            nodes.iter().for_each(Node::wait_for_roles);
+            upgrade_node(&mut nodes, index);
         }
 
         if upgraded == 1 && !release_supports_limit {
@@ -282,9 +286,7 @@ fn grants_lanes_drains_and_silences_survive_a_rolling_upgrade() {
     let mut instances = Vec::new();
     for upgraded in 0..=nodes.len() {
         if let Some(index) = upgraded.checked_sub(1) {
-            assert_eq!(nodes[index].stop(), Some(0), "{}", nodes[index].log());
-            nodes[index].restart_with(diwan());
-            nodes.iter().for_each(Node::wait_for_roles);
+            upgrade_node(&mut nodes, index);
         }
         if !release_supports_rules && upgraded < nodes.len() {
             continue;
