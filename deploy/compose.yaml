@@ -6,7 +6,7 @@
 name: diwan
 
 x-container: &container
-  image: ${DIWAN_IMAGE:-diwan:0.3.0}
+  image: ${DIWAN_IMAGE:-diwan:0.4.0}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

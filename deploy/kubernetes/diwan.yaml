@@ -133,7 +133,7 @@ spec:
             matchLabels: { app: diwan }
       containers:
         - name: diwan
-          image: "diwan:0.3.0"
+          image: "diwan:0.4.0"
           imagePullPolicy: IfNotPresent
           resources:
             limits:
