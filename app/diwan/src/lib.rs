@@ -39,48 +39,28 @@ struct Transactions;
 #[doc = include_str!("../../../docs/guides/job-handlers.md")]
 struct Jobs;
 
-/// Rate limiting and circuit breaking with Sentinel rules.
-pub mod guard {
-    pub use diwan_app_guard::*;
-    pub use diwan_app_rpc::guard::{
-        GuardLayer, GuardedService, run, run_blocking, run_traced, run_traced_blocking,
-    };
-}
-
-/// Embedded Raft, compatible with SOFAJRaft. Requires the feature `raft`.
-///
-/// Implement [`log::StateMachine`](raft::log::StateMachine), describe its group with
-/// [`GroupOptions`](raft::GroupOptions) and call [`start`](raft::start). `examples/kv` is a
-/// complete program.
-#[cfg(feature = "raft")]
-pub mod raft {
-    /// Logs stored in etcd or PostgreSQL instead of a Raft group.
-    pub use diwan_storage_external_runtime as external;
-    /// The state machine interface.
-    pub use diwan_storage_log as log;
-    /// Peers, configurations and the pure Raft state machine.
-    pub use diwan_storage_raft as protocol;
-    pub use diwan_storage_runtime::*;
-    /// Bolt frames, for serving an application's own requests on the node's port.
-    pub use diwan_wire_bolt as bolt;
-}
-
+// Each module names its items, so that a new `pub` item of an inner crate is not released by
+// accident. The hidden items are internals that an earlier release made reachable. They must stay.
 #[cfg(feature = "boot")]
-pub use diwan_app_boot as boot;
+pub mod boot;
+#[cfg(feature = "nacos")]
+pub mod config;
+pub mod guard;
+pub mod hessian;
 #[cfg(feature = "job")]
-pub use diwan_app_job as job;
+pub mod job;
+pub mod meter;
+pub mod mq;
+pub mod net;
+#[cfg(feature = "raft")]
+pub mod raft;
+pub mod rpc;
+pub mod trace;
+pub mod tx;
+
 #[cfg(feature = "job")]
 pub use diwan_app_macros::job;
 #[cfg(feature = "boot")]
 pub use diwan_app_macros::main;
 pub use diwan_app_macros::{guarded, service, traced, transactional};
-pub use diwan_app_mq as mq;
-#[cfg(feature = "nacos")]
-pub use diwan_app_nacos as config;
-pub use diwan_app_rpc as rpc;
-pub use diwan_app_trace as trace;
-pub use diwan_app_tx as tx;
-pub use diwan_core_metrics as meter;
-pub use diwan_core_net as net;
-pub use diwan_wire_hessian as hessian;
 pub use diwan_wire_hessian_derive::FacadeHessian as Hessian;

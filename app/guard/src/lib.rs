@@ -17,6 +17,7 @@ mod breaker;
 pub mod connect;
 mod enter;
 mod file;
+#[doc(hidden)]
 pub mod fuzz;
 mod guard;
 mod hot;

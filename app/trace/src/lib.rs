@@ -22,6 +22,7 @@ mod details;
 mod digest;
 mod export;
 mod follow;
+#[doc(hidden)]
 pub mod fuzz;
 mod ids;
 mod keep;

@@ -42,3 +42,19 @@ pub use tcc::{Branch, PrepareError, Tcc, TccAction};
 pub use transactional::{Propagation, Transactional};
 #[cfg(feature = "mysql")]
 pub use xa::{XaError, XaPool, XaTransaction};
+
+/// Keeps the items only if this crate has the feature `mysql`. The facade cannot test its own
+/// feature instead, because a program may enable this one through `diwan-tx-client`.
+#[doc(hidden)]
+#[macro_export]
+#[cfg(feature = "mysql")]
+macro_rules! if_mysql {
+    ($($item:item)*) => { $($item)* };
+}
+
+#[doc(hidden)]
+#[macro_export]
+#[cfg(not(feature = "mysql"))]
+macro_rules! if_mysql {
+    ($($item:item)*) => {};
+}

@@ -25,6 +25,7 @@ mod close;
 mod connection;
 mod dial;
 mod driver;
+#[doc(hidden)]
 pub mod fuzz;
 mod inbox;
 mod listener;

@@ -25,6 +25,7 @@ pub mod draw;
 pub mod engine;
 pub mod expr;
 pub mod failure;
+#[doc(hidden)]
 pub mod fuzz;
 pub mod host;
 pub mod lang;
