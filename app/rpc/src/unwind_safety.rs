@@ -5,15 +5,21 @@
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use crate::Context;
-use crate::client::{ResponseBaggage, StaticDiscovery};
+use crate::client::{ClientMethod, ResponseBaggage, StaticDiscovery};
 use crate::registry::RegistryClient;
+use crate::{Context, Server};
+
+impl<A, T, E> UnwindSafe for ClientMethod<A, T, E> {}
+impl<A, T, E> RefUnwindSafe for ClientMethod<A, T, E> {}
 
 impl UnwindSafe for Context {}
 impl RefUnwindSafe for Context {}
 
 impl UnwindSafe for ResponseBaggage {}
 impl RefUnwindSafe for ResponseBaggage {}
+
+impl UnwindSafe for Server {}
+impl RefUnwindSafe for Server {}
 
 impl UnwindSafe for StaticDiscovery {}
 impl RefUnwindSafe for StaticDiscovery {}

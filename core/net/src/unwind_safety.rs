@@ -6,10 +6,16 @@
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use crate::bolt::Peer;
-use crate::{ClientTls, ServerTls};
+use crate::{ClientTls, Server, ServerOptions, ServerTls};
 
 impl UnwindSafe for ClientTls {}
 impl RefUnwindSafe for ClientTls {}
+
+impl UnwindSafe for Server {}
+impl RefUnwindSafe for Server {}
+
+impl UnwindSafe for ServerOptions {}
+impl RefUnwindSafe for ServerOptions {}
 
 impl UnwindSafe for ServerTls {}
 impl RefUnwindSafe for ServerTls {}

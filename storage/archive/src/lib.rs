@@ -118,6 +118,10 @@ pub struct Archive {
     writer: Thread,
 }
 
+// Programs reach an archive through `diwan_saga::host`, and may pass it to `catch_unwind`.
+impl std::panic::UnwindSafe for Archive {}
+impl std::panic::RefUnwindSafe for Archive {}
+
 impl Archive {
     /// Creates a handle for the archive file at `path`. The file is opened, and created if
     /// necessary, on first use.

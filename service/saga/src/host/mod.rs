@@ -8,6 +8,7 @@ mod definitions;
 mod log;
 mod sharding;
 mod stored_checks;
+mod unwind_safety;
 mod view;
 
 use std::collections::HashMap;
