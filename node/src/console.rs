@@ -134,7 +134,7 @@ impl Console {
         responses.insert(watched.clone(), response_channel.clone());
 
         let console = self.clone();
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             let mut changes = console.0.pages.changes.subscribe();
             loop {
                 changes.mark_unchanged();
@@ -280,7 +280,7 @@ async fn watch_paths(
 
     // This task owns the page and its followers until the client disconnects. The stream of a
     // logged-in user also ends periodically, so that the reconnect checks the login again.
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         let _guards = (page, followers);
         let heartbeat = Bytes::from_static(b"retry: 250\nevent: beat\ndata:\n\n");
         for _ in 0..caller

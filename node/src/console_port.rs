@@ -108,14 +108,14 @@ impl ConsolePort {
         let (ready, connections) = mpsc::channel(READY_MAX);
         let files = self.files.clone();
         let active_tls = self.tls;
-        tokio::spawn(certificate::reload_on_change(
+        diwan_core_cold::spawn(certificate::reload_on_change(
             self.files.into(),
             move || {
                 active_tls.replace(&load_server_tls(&files)?);
                 Ok(())
             },
         ));
-        tokio::spawn(accept_tls_connections(listener, ready));
+        diwan_core_cold::spawn(accept_tls_connections(listener, ready));
 
         Ok(TlsListener {
             local,
@@ -149,7 +149,7 @@ async fn accept_tls_connections(listener: Listener, ready: mpsc::Sender<(ClientS
         }
 
         let ready = ready.clone();
-        let handshake = tokio::spawn(async move {
+        let handshake = diwan_core_cold::spawn(async move {
             if let Some(connection) = incoming.negotiate_http().await {
                 let _ = ready.send(connection).await;
             }
@@ -170,7 +170,7 @@ pub(crate) async fn serve_console(mut listener: TlsListener, admin: Admin) {
     tracing::info!(listen = %listener.local, "console is listening for remote users");
     let oidc = listener.oidc.take().map(Arc::new);
     if oidc.is_none() {
-        tokio::spawn(warn_without_users(admin.users.clone()));
+        diwan_core_cold::spawn(warn_without_users(admin.users.clone()));
     }
 
     let login = middleware::from_fn_with_state((admin.clone(), oidc), require_login);
@@ -187,7 +187,7 @@ pub(crate) async fn serve_console(mut listener: TlsListener, admin: Admin) {
     let router = with_body_rules(router, admin_body_rules);
 
     while let Some((stream, peer)) = listener.connections.recv().await {
-        tokio::spawn(serve_connection(stream, peer, router.clone()));
+        diwan_core_cold::spawn(serve_connection(stream, peer, router.clone()));
     }
 }
 

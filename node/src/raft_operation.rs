@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use diwan_core_cold::ColdCollect as _;
 use diwan_storage_raft::PeerId;
 use diwan_wire_admin::logs::RaftResult;
 use diwan_wire_jraft as jraft;
@@ -147,7 +148,7 @@ impl Operation {
 
         let parameters = parameters.into_iter();
         let parameters = parameters.map(|(key, value)| (key.to_owned(), value));
-        Some((name, parameters.collect()))
+        Some((name, parameters.cold_collect()))
     }
 
     /// Builds the JRaft request for this operation.

@@ -155,7 +155,7 @@ impl RolePorts {
         let service = with_body_rules(service, client_body_rules);
         let service = service.layer(map_request_with_state(rewrite, rewrite_path));
 
-        tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, service));
+        diwan_core_cold::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, service));
         Ok(addr)
     }
 }

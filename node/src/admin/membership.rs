@@ -67,7 +67,7 @@ async fn run_recovery(
     }
 
     // The task finishes the recovery and stores its report even if the caller disconnects.
-    let task = tokio::spawn(async move {
+    let task = diwan_core_cold::spawn(async move {
         let started_ms = diwan_core_clock::unix_ms();
         let admin = &reader.admin;
         let differences = admin.monitor.settings_differences();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::Json;
 use bytes::Bytes;
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_raft::PeerId;
 use diwan_storage_runtime::{NodeHandle, ServiceReply};
 use diwan_wire_admin::node::{CertificateExpiry, NodeDetails, NodeList, Setting, SettingList};
@@ -153,7 +154,7 @@ async fn fetch_node_details(
 /// Returns the details of this node and of the nodes in `names`, ordered by name.
 pub(super) async fn gather_node_details(admin: &Admin, mut names: Vec<String>) -> Vec<NodeDetails> {
     names.push(admin.process.name.clone());
-    names.sort_unstable();
+    names.cold_sort();
     names.dedup();
 
     let mut requests = JoinSet::new();
@@ -170,7 +171,7 @@ pub(super) async fn gather_node_details(admin: &Admin, mut names: Vec<String>) -
     }
 
     let mut node_details = requests.join_all().await;
-    node_details.sort_by(|left, right| left.node.cmp(&right.node));
+    node_details.cold_sort_by(|left, right| left.node.cmp(&right.node));
     node_details
 }
 

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use diwan_core_auth::Role;
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::alerts::AlertList;
 use diwan_wire_admin::catalog::Catalog;
 use diwan_wire_admin::job::JobList;
@@ -147,7 +148,7 @@ pub(super) async fn show_overview(routes: RouteReaderState, call: ApiRequest) ->
         }),
         failing_services: calls.map(|mut items| {
             items.retain(|service| service.errors > 0);
-            items.sort_by(|left, right| right.error_share.total_cmp(&left.error_share));
+            items.cold_sort_by(|left, right| right.error_share.total_cmp(&left.error_share));
             summarize_affected(items, None)
         }),
         warnings: reader.into_warnings(),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::ApiError;
 use diwan_wire_admin::node::BackupQuery;
 use hyper::body::{Bytes, Frame};
@@ -152,7 +153,7 @@ fn list_trace_files(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>
         }
     }
 
-    files.sort();
+    files.cold_sort();
     Ok(files)
 }
 

@@ -122,7 +122,7 @@ impl Pause {
         let mut is_final = pause.update_gate().await;
 
         let follower = pause.clone();
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             while !is_final {
                 tokio::time::sleep(CHECK_INTERVAL).await;
                 is_final = follower.update_gate().await;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_external_runtime::LogStatus;
 use diwan_storage_raft::ClusterId;
 use diwan_storage_runtime::NodeHandle;
@@ -32,7 +33,7 @@ async fn query_leaders(
         });
     }
     let mut reports = requests.join_all().await;
-    reports.sort_by(|left, right| left.0.cmp(&right.0));
+    reports.cold_sort_by(|left, right| left.0.cmp(&right.0));
     reports
 }
 

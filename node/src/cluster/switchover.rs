@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_runtime::{NodeHandle, NodeMetrics};
 use diwan_wire_admin::cluster::{GroupChange, MembershipResult};
 use tokio::task::JoinSet;
@@ -89,7 +90,7 @@ pub(crate) async fn switch_over(
         });
     }
     groups.extend(changes.join_all().await);
-    groups.sort_by(|left, right| left.group.cmp(&right.group));
+    groups.cold_sort_by(|left, right| left.group.cmp(&right.group));
 
     let done = groups.iter().all(|row| row.error.is_none());
     let note = if done {

@@ -79,7 +79,7 @@ pub(super) fn start_archive_repair(
                 copied_members: BTreeSet::new(),
                 installed_snapshots: 0,
             };
-            tokio::spawn(watcher.run(scrub_interval));
+            diwan_core_cold::spawn(watcher.run(scrub_interval));
         }
     }
 

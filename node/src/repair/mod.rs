@@ -35,7 +35,7 @@ pub(crate) fn start_damage_detection(
     archives::start_archive_repair(node, handle, archives, options.interval);
 
     for store in ["metrics", "observe"] {
-        tokio::spawn(watch_telemetry(
+        diwan_core_cold::spawn(watch_telemetry(
             handle.clone(),
             store,
             storage.data.join(store),

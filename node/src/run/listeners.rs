@@ -60,12 +60,12 @@ impl NodeListeners {
 
     /// Starts to accept connections. The ports are listed as open while the result is kept.
     pub(super) fn serve(self, admin: &Admin) -> Vec<Binding> {
-        tokio::spawn(admin::serve_loopback_port(self.admin, admin.clone()));
+        diwan_core_cold::spawn(admin::serve_loopback_port(self.admin, admin.clone()));
         if let Some(listener) = self.console {
-            tokio::spawn(console_port::serve_console(listener, admin.clone()));
+            diwan_core_cold::spawn(console_port::serve_console(listener, admin.clone()));
         }
         if let Some((listener, access)) = self.probe {
-            tokio::spawn(probe::serve_probe_port(listener, admin.clone(), access));
+            diwan_core_cold::spawn(probe::serve_probe_port(listener, admin.clone(), access));
         }
 
         self.bindings

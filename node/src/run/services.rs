@@ -219,7 +219,7 @@ fn start_certificate_reloads(settings: &Settings) -> ActiveCertificateExpiry {
     let expiry = ActiveCertificateExpiry::default();
     if let Some(active_tls) = settings.security.tls.clone() {
         let files = settings.tls.clone();
-        tokio::spawn(certificate::keep_node_certificate_current(
+        diwan_core_cold::spawn(certificate::keep_node_certificate_current(
             files,
             active_tls,
             expiry.clone(),

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use axum::Json;
+use diwan_core_cold::ColdSort as _;
 use diwan_core_metrics::Readings;
 use diwan_core_net::{Listener, PortPolicy};
 use diwan_storage_raft::PeerId;
@@ -100,7 +101,7 @@ impl Transport {
             tracing::warn!(key = port.key, address = %port.address, "the port is not encrypted: {fix}");
         }
         if let Some(certificate) = self.certificate.clone() {
-            tokio::spawn(certificate.reload_on_change());
+            diwan_core_cold::spawn(certificate.reload_on_change());
         }
     }
 
@@ -183,7 +184,7 @@ impl Transport {
     pub(crate) fn bound_ports(&self) -> impl Iterator<Item = PortReport> {
         self.ports.iter().flat_map(|port| {
             let mut addresses = port.policy.addresses();
-            addresses.sort();
+            addresses.cold_sort();
             addresses
                 .into_iter()
                 .map(|address| assess_port(port, address))

@@ -3,6 +3,7 @@
 
 use axum::{Json, Router};
 use bytes::Bytes;
+use diwan_core_cold::ColdSort as _;
 use diwan_core_metrics::Readings;
 use diwan_service_role::settings::ConfigError;
 use diwan_service_role::{
@@ -113,7 +114,7 @@ async fn list_proxies(logs: NodeLogs, call: ApiRequest) -> Reply<ProxyList> {
     let mut reports: Vec<ProxyReport> = report_logs.iter().filter_map(parse_proxy_report).collect();
     reports.retain(|report| query.matches(&report.name));
     // A proxy that was restarted after a crash has left an older report.
-    reports.sort_by_key(|report| (report.name.clone(), std::cmp::Reverse(report.reported_ms)));
+    reports.cold_sort_by_key(|report| (report.name.clone(), std::cmp::Reverse(report.reported_ms)));
     reports.dedup_by(|older, newer| older.name == newer.name);
 
     let matching_logs = other_logs

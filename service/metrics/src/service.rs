@@ -6,6 +6,7 @@ use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_core_cold::ColdCollect as _;
 use diwan_core_net::admission::{MemoryBudget, TelemetryMemory, TelemetryWork};
 use diwan_storage_spool::{Endpoint, Forwarder};
 use diwan_storage_tsdb::Store;
@@ -148,7 +149,7 @@ impl Metrics {
             self.store
                 .largest_values(label, LARGEST_COUNT)
                 .into_iter()
-                .collect()
+                .cold_collect()
         };
         let (targets, failing_targets) = self.targets.lock().counts();
         let discovery_errors = self.targets.lock().discovery.errors.clone();
@@ -174,7 +175,7 @@ impl Metrics {
                 .store
                 .largest_labels(LARGEST_COUNT)
                 .into_iter()
-                .collect(),
+                .cold_collect(),
             targets,
             failing_targets,
             discovery_errors,

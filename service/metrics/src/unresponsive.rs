@@ -43,7 +43,7 @@ impl Peers {
                     && start.elapsed() >= UNRESPONSIVE_THRESHOLD
                     && unresponsive.lock().insert(node.clone())
                 {
-                    tokio::spawn(async move {
+                    diwan_core_cold::spawn(async move {
                         let is_member = || direct.others.borrow().contains(&node);
                         while is_member()
                             && direct.caller.request(&node, probe.clone()).await.is_err()

@@ -184,7 +184,7 @@ impl Node {
         let first_names = list_names(&*cluster);
         let (sender, receiver) = watch::channel(first_names.await);
 
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             while !sender.is_closed() {
                 tokio::time::sleep(MEMBERS_INTERVAL).await;
                 let names = list_names(&*cluster);
@@ -202,7 +202,7 @@ impl Node {
     pub fn watch_other_nodes(&self) -> watch::Receiver<Vec<String>> {
         let node = self.clone();
         let (sender, receiver) = watch::channel(Vec::new());
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             while !sender.is_closed() {
                 let mut others = node.cluster.all_members().await;
                 others.retain(|name| *name != node.name);

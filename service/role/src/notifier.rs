@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use diwan_core_cold::ColdCollect as _;
 use diwan_core_timer::Backoff;
 use diwan_storage_service_host::SubmitError;
 
@@ -75,7 +76,7 @@ impl Alarm {
     pub fn new(labels: &[(&str, &str)], summary: &str) -> Self {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         Self {
-            labels: labels.iter().map(owned).collect(),
+            labels: labels.iter().map(owned).cold_collect(),
             annotations: [owned(&("summary", summary))].into(),
         }
     }

@@ -11,6 +11,7 @@ mod proxy;
 mod tests;
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 #[cfg(feature = "client-tls")]
 use std::sync::OnceLock;
@@ -185,7 +186,6 @@ impl Client {
             None => None,
         };
         if let (None, Some(limit)) = (&connection, limits.connect_timeout) {
-            // Connecting is boxed, so that the future of a request on an open connection is small.
             let connected = Box::pin(timeout(limit, self.connect(origin))).await;
             connection = Some(connected.map_err(|_| Error::ConnectTimeout(limit))??);
         }
@@ -193,7 +193,7 @@ impl Client {
         let exchange = async {
             let connection = match connection {
                 Some(connection) => connection,
-                None => Box::pin(self.connect(origin)).await?,
+                None => self.connect(origin).await?,
             };
             let (head, mut body) = connection.send(request).await?.into_parts();
             let bytes = body.read_to_end(limits.response_bytes_max).await?;
@@ -234,7 +234,17 @@ impl Client {
         Ok(request)
     }
 
-    async fn connect(&self, origin: &Origin) -> Result<Connection, Error> {
+    /// The box keeps the future of a request on an open connection small. Without it, each crate that
+    /// sends a request would also compile the connections of hyper and rustls again.
+    #[inline(never)]
+    fn connect<'a>(
+        &'a self,
+        origin: &'a Origin,
+    ) -> Pin<Box<dyn Future<Output = Result<Connection, Error>> + Send + 'a>> {
+        Box::pin(self.open_connection(origin))
+    }
+
+    async fn open_connection(&self, origin: &Origin) -> Result<Connection, Error> {
         let address = self
             .proxy
             .as_ref()

@@ -11,6 +11,7 @@ mod decompress;
 #[cfg(feature = "body-rules")]
 mod streamed;
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use axum::Router;
@@ -18,7 +19,7 @@ use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use diwan_core_net::admission::ConnectionPool;
-use diwan_core_net::{HttpPeer, Listener, OverTls, RequestRejection};
+use diwan_core_net::{ClientStream, HttpPeer, Incoming, Listener, OverTls, RequestRejection};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -54,23 +55,30 @@ pub async fn serve_with_pool(
     let listener = listener.into();
     loop {
         let incoming = listener.accept_http(pool).await;
-        let router = router.clone();
-        tokio::spawn(async move {
-            if let Some((stream, peer)) = incoming.negotiate_http().await {
-                let tls = stream.is_tls().then_some(OverTls);
-                serve_requests(stream, peer, tls, router).await;
-            }
-        });
+        spawn_connection(incoming, router.clone());
     }
 }
 
+// The two callers of `serve_requests` are neither generic nor `async`, so that no other crate
+// compiles hyper's server again.
+#[inline(never)]
+fn spawn_connection(incoming: Incoming, router: Router) {
+    tokio::spawn(async move {
+        if let Some((stream, peer)) = incoming.negotiate_http().await {
+            let tls = stream.is_tls().then_some(OverTls);
+            serve_requests(stream, peer, tls, router).await;
+        }
+    });
+}
+
 /// Serves one connection. Handlers find the client's address as `ConnectInfo<SocketAddr>`.
-pub async fn serve_connection(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    peer: impl Into<HttpPeer>,
+#[inline(never)]
+pub fn serve_connection(
+    stream: ClientStream,
+    peer: HttpPeer,
     router: Router,
-) {
-    serve_requests(stream, peer.into(), None, router).await;
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(serve_requests(stream, peer, None, router))
 }
 
 async fn serve_requests(
@@ -168,7 +176,7 @@ mod tests {
             let (mut client, server) = tokio::io::duplex(1024);
             let router = Router::new().fallback(slow_handler);
             let peer = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-            tokio::spawn(serve_connection(server, peer, router));
+            tokio::spawn(serve_requests(server, peer.into(), None, router));
 
             let started = Instant::now();
             let mut received = String::new();

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::Json;
 use bytes::Bytes;
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_raft::PeerId;
 use diwan_storage_runtime::{NodeHandle, ServiceReply};
 use diwan_wire_admin::node::{AuditEntry, AuditLog, AuditQuery};
@@ -132,7 +133,7 @@ pub(super) async fn list_changes(admin: Admin, call: ApiRequest) -> Reply<AuditL
     if !local {
         let members = admin.cluster_status().await.nodes;
         nodes.extend(members.into_iter().map(|member| member.node));
-        nodes.sort_unstable();
+        nodes.cold_sort();
         nodes.dedup();
     }
 
@@ -153,7 +154,7 @@ fn merge_changes(
     let mut merged = AuditLog::default();
     let mut total = 0;
 
-    responses.sort_by(|(_, node), (_, other_node)| node.cmp(other_node));
+    responses.cold_sort_by(|(_, node), (_, other_node)| node.cmp(other_node));
     for (response, node) in responses {
         let mut log = match response {
             Ok(log) => log,

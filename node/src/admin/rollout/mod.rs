@@ -24,8 +24,8 @@ const ATTEMPTS_MAX: usize = 50;
 /// Responds to other nodes, and follows the drains and the lanes' abort conditions.
 pub(crate) fn start_rollouts(admin: &Admin) {
     observation::serve_reports(admin);
-    tokio::spawn(supervisor::follow_drains(admin.clone()));
-    tokio::spawn(supervisor::follow_abort_conditions(admin.clone()));
+    diwan_core_cold::spawn(supervisor::follow_drains(admin.clone()));
+    diwan_core_cold::spawn(supervisor::follow_abort_conditions(admin.clone()));
 }
 
 pub(super) fn rollout_routes(admin: Admin) -> axum::Router {

@@ -62,7 +62,7 @@ pub(super) fn start(backups: Arc<ScheduledBackups>) {
     };
 
     coordinator.serve_outcomes();
-    tokio::spawn(coordinator.run());
+    diwan_core_cold::spawn(coordinator.run());
 }
 
 impl Coordinator {

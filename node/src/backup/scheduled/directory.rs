@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_backup::{
     BackupError, FileStore, Keys, Origin, Until, read_decrypted, read_head,
 };
@@ -97,7 +98,7 @@ impl BackupDirectory {
         let backups = chosen_backup.map_or_else(|| complete_backups(&files), |name| vec![name]);
         let mut uploads =
             Vec::from_iter(files.iter().filter_map(|file| UploadName::from_file(file)));
-        uploads.sort_unstable();
+        uploads.cold_sort();
 
         let mut shortfall = Shortfall::BeforeOldestBackup;
         if let Some((backup, origin)) = directory.newest_backup_before(&backups, until)? {

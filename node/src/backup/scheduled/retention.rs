@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_backup::{SHARED_DIRECTORY, UploadId};
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +25,7 @@ fn is_segment(file: &str) -> bool {
 /// Returns the complete scheduled backups among `files`, newest first.
 pub(super) fn complete_backups(files: &[String]) -> Vec<BackupName> {
     let mut backups = Vec::from_iter(files.iter().filter_map(|file| BackupName::from_file(file)));
-    backups.sort_unstable_by(|left, right| right.cmp(left));
+    backups.cold_sort_by(|left, right| right.cmp(left));
     backups
 }
 

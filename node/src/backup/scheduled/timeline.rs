@@ -1,5 +1,6 @@
 //! Decides which uploads continue a backup up to a moment. It performs no I/O.
 
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_backup::{Origin, Until};
 
 use super::name::UploadName;
@@ -83,7 +84,7 @@ impl Timeline {
 
 /// Joins the ranges that overlap, and sorts them.
 pub(super) fn merge_ranges(mut ranges: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
-    ranges.sort_unstable();
+    ranges.cold_sort();
 
     let mut merged: Vec<(u64, u64)> = Vec::new();
     for (start, end) in ranges {

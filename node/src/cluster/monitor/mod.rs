@@ -120,7 +120,7 @@ impl Monitor {
                 recovery: diwan_storage_state_file::load(&data.join(INTENT_FILE)).flatten(),
             })),
         };
-        tokio::spawn(persistent_state::save_on_change(
+        diwan_core_cold::spawn(persistent_state::save_on_change(
             path,
             monitor.memory.subscribe(),
         ));
@@ -146,8 +146,8 @@ impl Monitor {
         }
         ticker.tick().await;
 
-        tokio::spawn(monitor.clone().track_standby_progress(progress_path));
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(monitor.clone().track_standby_progress(progress_path));
+        diwan_core_cold::spawn(async move {
             while ticker.tick().await.is_some() {
                 sleep(TICK).await;
             }
@@ -433,7 +433,7 @@ impl Ticker {
             if !self.exchanges.contains_key(contact)
                 && let Ok(node) = contact.parse()
             {
-                let task = tokio::spawn(self.monitor.clone().keep_exchanging(node));
+                let task = diwan_core_cold::spawn(self.monitor.clone().keep_exchanging(node));
                 self.exchanges.insert(contact.clone(), task.abort_handle());
             }
         }

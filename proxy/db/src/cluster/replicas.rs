@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use diwan_core_cold::ColdSort as _;
 use diwan_core_random::random;
 use diwan_proxy_sharding::Access;
 use parking_lot::Mutex;
@@ -43,7 +44,7 @@ impl ReplicaGroup {
             .map(|name| source_index(name))
             .collect();
         let mut members = [&[primary], &replicas[..]].concat();
-        members.sort_unstable();
+        members.cold_sort();
         members.dedup();
 
         Self {

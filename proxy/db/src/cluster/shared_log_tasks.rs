@@ -29,11 +29,12 @@ pub(super) async fn start_shared_log_tasks(logs: &Arc<DecisionLogs>, keys: Keys)
     reservation.renew(logs, &keys).await;
 
     let task_logs = logs.clone();
-    let keep_alive_task = tokio::spawn(async move { task_logs.reacquire_when_lost().await });
-    tokio::spawn(watch_peer_logs(Arc::downgrade(logs)));
+    let keep_alive_task =
+        diwan_core_cold::spawn(async move { task_logs.reacquire_when_lost().await });
+    diwan_core_cold::spawn(watch_peer_logs(Arc::downgrade(logs)));
 
     let logs = Arc::downgrade(logs);
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         loop {
             sleep(CHECK_INTERVAL).await;
             // One reference belongs to this task and one to `reacquire_when_lost`.

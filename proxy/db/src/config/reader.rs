@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use diwan_core_cold::ColdSort as _;
 use diwan_core_document::{Entry, Node, TAG, Value, parse};
 
 use super::authority::DatabaseMapping;
@@ -153,7 +154,7 @@ impl ConfigReader {
 
         let mut files: Vec<PathBuf> = directory.flatten().map(|entry| entry.path()).collect();
         files.retain(is_config_file);
-        files.sort();
+        files.cold_sort();
         if files.is_empty() {
             self.report_error(
                 path,

@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use diwan_core_cold::ColdCollect as _;
 use diwan_core_net::Address;
 
 use super::balance::HostGroup;
@@ -116,7 +117,7 @@ impl SubsetConfig {
             _ => SubsetFallback::Labels(
                 default
                     .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                    .collect(),
+                    .cold_collect(),
             ),
         };
 

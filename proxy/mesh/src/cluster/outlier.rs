@@ -4,6 +4,8 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
+use diwan_core_cold::ColdSort as _;
+
 use super::{Cluster, Host, to_tick};
 use crate::config::Section;
 use crate::metrics::Upstream as Counter;
@@ -121,7 +123,7 @@ impl OutlierRule {
         let mut outliers: Vec<_> = eligible
             .filter(|&index| rate(counts[index]) / rate(total) >= self.rate_multiple)
             .collect();
-        outliers.sort_by(|&a, &b| rate(counts[b]).total_cmp(&rate(counts[a])));
+        outliers.cold_sort_by(|&a, &b| rate(counts[b]).total_cmp(&rate(counts[a])));
         outliers
     }
 }

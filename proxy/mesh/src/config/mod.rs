@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use std::{fs, thread};
 
+use diwan_core_cold::{ColdCollect as _, ColdSort as _};
 pub(crate) use diwan_core_document::{Node, Value, parse};
 pub(crate) use listener::{HttpVersion, HttpVersions, Listener, Mode, read_address};
 use listener::{ListenerEnvironment, read_listener};
@@ -122,7 +123,7 @@ pub(crate) fn load_snapshot(
     let snapshot = tree.and_then(|tree| read_snapshot(&report, origin, tree, previous));
 
     let mut diagnostics = report.diagnostics.into_inner();
-    diagnostics.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
+    diagnostics.cold_sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
     match snapshot {
         Some(snapshot) if diagnostics.iter().all(|diagnostic| !diagnostic.fatal) => {
             Ok((snapshot, diagnostics))
@@ -182,7 +183,7 @@ pub(crate) fn list_config_files(directory: &str) -> std::io::Result<Vec<String>>
             files.push(path.display().to_string());
         }
     }
-    files.sort();
+    files.cold_sort();
     Ok(files)
 }
 
@@ -214,7 +215,7 @@ pub(crate) fn read_metadata(section: &Section<'_>, key: &str) -> Metadata {
     let labels = labels.unwrap_or_default().into_iter();
     labels
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .collect()
+        .cold_collect()
 }
 
 /// Top-level keys of features that the proxy does not have.

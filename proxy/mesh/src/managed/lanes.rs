@@ -32,7 +32,7 @@ impl LaneFollower {
         }
 
         self.published.mark_changed();
-        tokio::spawn(self.follow(saved));
+        diwan_core_cold::spawn(self.follow(saved));
     }
 
     async fn follow(mut self, mut saved: ConfigContent) {

@@ -251,7 +251,7 @@ impl Mesh {
 
         let stopping = ports.into_values().map(|port| {
             drop(port.socket);
-            tokio::spawn(port.server.stop(graceful_timeout))
+            diwan_core_cold::spawn(port.server.stop(graceful_timeout))
         });
         for server in stopping.collect::<Vec<_>>() {
             // A server that panicked has no connections left either.

@@ -102,7 +102,7 @@ impl Configuration {
             availability,
             is_loaded: Arc::default(),
         };
-        tokio::spawn(self.clone().redirect_clients_while_unavailable());
+        diwan_core_cold::spawn(self.clone().redirect_clients_while_unavailable());
         self
     }
 

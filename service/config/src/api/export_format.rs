@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use diwan_core_cold::ColdCollect as _;
 use diwan_wire_admin::config::{ConfigItem, ReleaseMetadata};
 use diwan_wire_zip::{self as zip, ZipError};
 use saphyr_parser::{Event, Parser, ScalarStyle};
@@ -174,7 +175,7 @@ impl ExportMetadata {
             by_key: parse_metadata(text)?,
             application_by_old_name: pairs
                 .map(|(name, value)| (name.into(), value.into()))
-                .collect(),
+                .cold_collect(),
         })
     }
 

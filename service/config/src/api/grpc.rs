@@ -179,11 +179,11 @@ pub async fn serve_grpc(
     let listener = listener.into();
 
     let (connection_sender, accepted) = mpsc::channel(1);
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         while !connection_sender.is_closed() {
             let incoming = listener.accept(&CLIENT_CONNECTIONS).await;
             let connection_sender = connection_sender.clone();
-            tokio::spawn(async move {
+            diwan_core_cold::spawn(async move {
                 if let Some(connection) = incoming.negotiate().await {
                     // The send fails only after the server has stopped.
                     let _ = connection_sender.send(connection).await;

@@ -51,7 +51,7 @@ impl Configuration {
 
         let service = configuration.clone();
         let mut had_lanes = !changes.borrow().rules().lanes.is_empty();
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             while changes.changed().await.is_ok() {
                 let has_lanes = !changes.borrow_and_update().rules().lanes.is_empty();
                 if std::mem::replace(&mut had_lanes, has_lanes) || has_lanes {

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_nacos::push_payload;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,7 @@ fn plan_redirections(mut loads: Vec<NodeLoad>, factor: f32) -> Vec<Redirection> 
     let average = (total / loads.len().max(1)) as f32;
     let [low, high] = [1.0 - factor, 1.0 + factor].map(|share| (average * share) as usize);
 
-    loads.sort_by_key(|load| load.connections);
+    loads.cold_sort_by_key(|load| load.connections);
     let busy = loads
         .iter()
         .rev()
@@ -90,7 +91,7 @@ impl Configuration {
     pub(super) async fn cluster_loads(&self) -> Vec<NodeLoad> {
         let mut loads: Vec<NodeLoad> = self.collect_responses(&NodeQuery::Load).await;
         loads.push(self.local_load());
-        loads.sort_by(|left, right| left.address.cmp(&right.address));
+        loads.cold_sort_by(|left, right| left.address.cmp(&right.address));
         loads
     }
 

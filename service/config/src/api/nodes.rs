@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_core_auth::{Principal, Readable};
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_service_host::Caller;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -220,7 +221,7 @@ impl Configuration {
         };
         let mut by_node = nodes.query_others(&*nodes.caller, &**key).await;
         by_node.push((nodes.name.clone(), Ok(self.local_watchers(key))));
-        by_node.sort_by(|(watcher, _), (right, _)| watcher.cmp(right));
+        by_node.cold_sort_by(|(watcher, _), (right, _)| watcher.cmp(right));
         keep_newest_reports(&mut by_node);
         by_node
     }

@@ -312,7 +312,7 @@ impl Config {
             .await?;
 
         let naming = Arc::new(naming::NamingForwarder(node.registry.clone()));
-        tokio::spawn(api::serve_grpc(
+        diwan_core_cold::spawn(api::serve_grpc(
             listener,
             configuration.clone(),
             Some(naming),

@@ -29,7 +29,7 @@ pub(crate) async fn load_users(node: &Node, configuration: &Configuration) {
         );
     }
     node.users.attach(configuration.user_store());
-    tokio::spawn(save_users_on_change(
+    diwan_core_cold::spawn(save_users_on_change(
         node.data.join(SAVED_USERS_FILE),
         configuration.user_store(),
     ));

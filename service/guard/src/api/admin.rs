@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use axum::{Json, Router};
 use diwan_core_auth::{Principal, Scope};
+use diwan_core_cold::{ColdCollect as _, ColdSort as _};
 use diwan_wire_admin::quota::{
     FlowSettings, GuardedQuery, NamespaceLimits, NamespaceRules, PutRules, PutRulesQuery,
     QuotaPeer, QuotaStatus, RecordedCalls, RecordedResource, RollbackRules, RuleMetrics, RuleSet,
@@ -175,7 +176,7 @@ fn describe_namespace(namespace: Namespace) -> NamespaceRules<RuleText> {
             .earlier_ms
             .iter()
             .map(|(revision, ms)| (revision.to_string(), *ms))
-            .collect(),
+            .cold_collect(),
         earlier: earlier
             .map(|(revision, rules)| (revision, by_name(rules)))
             .collect(),
@@ -348,7 +349,7 @@ async fn list_guarded_resources(quota: Quota, call: ApiRequest) -> Result<Respon
         let names @ [app, ..] = identifying_names(report);
         caller.may_read(&Scope::Rules(app)) && names.iter().any(|name| query.matches(name))
     });
-    resources.sort_by(|report, other_report| {
+    resources.cold_sort_by(|report, other_report| {
         identifying_names(report).cmp(&identifying_names(other_report))
     });
 
@@ -387,7 +388,7 @@ pub(super) async fn matching_applications(
         query.matches(&application.app) || query.matches(&application.ip.to_string())
     });
     applications.retain(|(application, _)| caller.may_read(&Scope::Rules(&application.app)));
-    applications.sort_unstable_by_key(|(application, _)| (application.ip, application.port));
+    applications.cold_sort_by_key(|(application, _)| (application.ip, application.port));
 
     let mut deliveries = quota.delivery_statuses().await;
     let applications = applications.into_iter().map(|(application, seen_ms)| {

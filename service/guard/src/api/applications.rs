@@ -243,7 +243,7 @@ impl Quota {
 
             // The applications are spread evenly over the live nodes.
             let new_server = live_servers[index % live_servers.len()].clone();
-            tokio::spawn(async move {
+            diwan_core_cold::spawn(async move {
                 if redirect_client(address, &dead_servers, &new_server).await == Some(true) {
                     quota.inner.totals.lock().redirected += 1;
                     tracing::info!(application = %address, to = %new_server, "redirected a Sentinel client to a live token server");

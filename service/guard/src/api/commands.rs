@@ -12,6 +12,7 @@ use axum::body::to_bytes;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_limits::{TooManyElements, check_estimate, check_json};
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
@@ -456,7 +457,7 @@ impl Quota {
         let mut decider = self.inner.decider.lock();
 
         let mut sorted_rules: Vec<_> = rules.rules.values().collect();
-        sorted_rules.sort_unstable_by_key(|(rule, _)| (rule.kind, rule.flow_id));
+        sorted_rules.cold_sort_by_key(|(rule, _)| (rule.kind, rule.flow_id));
         for (rule, namespace_index) in sorted_rules {
             if rules.namespaces[*namespace_index].0 != namespace {
                 continue;

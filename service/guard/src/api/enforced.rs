@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Json;
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::quota::{AddRulesQuery, InstanceRules, WrittenRules};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, Rows};
@@ -38,7 +39,7 @@ impl Quota {
         let instances = self.inner.applications.list_live().into_iter();
         let instances = instances.filter(|(instance, _)| instance.app == app);
         let mut addresses = Vec::from_iter(instances.map(|(instance, _)| instance.address()));
-        addresses.sort_unstable();
+        addresses.cold_sort();
         addresses
     }
 
@@ -85,7 +86,7 @@ pub(super) async fn list_enforced_rules(
 
     let reads = JoinSet::from_iter(page.items.into_iter().map(read_instance));
     let mut rows = reads.join_all().await;
-    rows.sort_by(|left, right| (&left.ip, left.port).cmp(&(&right.ip, right.port)));
+    rows.cold_sort_by(|left, right| (&left.ip, left.port).cmp(&(&right.ip, right.port)));
     Ok(Json(Rows {
         rows,
         more: page.more,

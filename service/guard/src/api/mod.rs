@@ -62,7 +62,7 @@ fn track_leadership(
     let (leadership_sender, leadership) = watch::channel(Leadership::Nobody);
     let (forward, forwarded) = mpsc::unbounded_channel();
 
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         while let Some(signal) = signals.recv().await {
             match &signal {
                 Signal::Leads { epoch } => {
@@ -258,13 +258,13 @@ impl Quota {
             host,
         };
 
-        tokio::spawn(quota.clone().run_confirmation_rounds());
+        diwan_core_cold::spawn(quota.clone().run_confirmation_rounds());
         quota
     }
 
     /// Starts serving token requests on `listener`.
     pub fn serve_tokens(&self, listener: impl Into<diwan_core_net::Listener>) {
-        tokio::spawn(tokens::accept_token_clients(self.clone(), listener.into()));
+        diwan_core_cold::spawn(tokens::accept_token_clients(self.clone(), listener.into()));
     }
 
     /// Submits a change to the leader and returns its revision.

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::quota::RecordedCalls;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -64,7 +65,7 @@ impl Recordings {
             .iter()
             .filter(|(_, recording)| now_ms < recording.until_ms);
         let mut active: Vec<String> = active.map(|(name, _)| name.clone()).collect();
-        active.sort_unstable();
+        active.cold_sort();
         active
     }
 

@@ -61,7 +61,7 @@ impl Quota {
     /// Reads cluster rules from one group of this node's configuration store, once it has started.
     pub fn follow_store(&self, config: Arc<LocalConfig>, namespace: String, group: String) {
         let sources = self.inner.rules.clone();
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             let service = config.service.wait().await;
             loop {
                 let revision = service.revision();

@@ -136,7 +136,7 @@ impl Config {
         if !self.rules_group.is_empty() {
             quota.follow_store(node.config.clone(), self.rules_namespace, self.rules_group);
         }
-        tokio::spawn(quota.clone().store_statistics(node.metrics.clone()));
+        diwan_core_cold::spawn(quota.clone().store_statistics(node.metrics.clone()));
 
         let request_handler = quota.clone();
         node.cluster.serve(

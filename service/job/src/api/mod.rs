@@ -117,9 +117,9 @@ impl Jobs {
         let effects = move |host: &Host<Scheduler>, effect| match effect {
             Effect::Plan(request) => {
                 let host = host.clone();
-                tokio::spawn(
-                    async move { submit_until_applied(&host, request.compute_plan()).await },
-                );
+                diwan_core_cold::spawn(async move {
+                    submit_until_applied(&host, request.compute_plan()).await
+                });
             }
             Effect::Send(trigger) => {
                 tracing::debug!(
@@ -159,7 +159,7 @@ impl Jobs {
                 });
             }
             Effect::Alarm(alarm) => {
-                tokio::spawn(alarm::deliver_alarm(
+                diwan_core_cold::spawn(alarm::deliver_alarm(
                     host.clone(),
                     executor_client.clone(),
                     metrics.clone(),
@@ -171,7 +171,7 @@ impl Jobs {
 
         let (options, is_leader) = routing::track_leadership(options);
         let host = diwan_storage_service_host::start(options, effects, |()| {});
-        tokio::spawn(routing::store_exclusions(
+        diwan_core_cold::spawn(routing::store_exclusions(
             host.clone(),
             routing.clone(),
             is_leader,

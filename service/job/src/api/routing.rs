@@ -115,7 +115,7 @@ pub(super) fn track_leadership(
     let (leadership, is_leader) = watch::channel(false);
     let mut log_signals = options.signals;
 
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         while let Some(signal) = log_signals.recv().await {
             if let Signal::Leads { .. } | Signal::Follows(_) = signal {
                 leadership.send_replace(matches!(signal, Signal::Leads { .. }));

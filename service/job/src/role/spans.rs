@@ -34,7 +34,7 @@ pub(crate) fn with_run_tracing(
     // checks periodically which of them have finished.
     let (forward, forwarded) = mpsc::unbounded_channel();
     let scheduler = state.clone();
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         let mut tracked_runs = OpenRuns::default();
         let mut timer = tokio::time::interval(CHECK_INTERVAL);
         loop {

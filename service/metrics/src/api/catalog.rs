@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use diwan_core_cold::ColdSort as _;
 use diwan_core_net::admission::TelemetryWork;
 
 use diwan_storage_tsdb::Selection;
@@ -231,7 +232,7 @@ impl Metrics {
                 }
 
                 let mut totals = Vec::from_iter(totals);
-                totals.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+                totals.cold_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
                 let entries = totals.into_iter().take(LARGEST_COUNT);
                 Value::from_iter(entries.map(
                     |(name, count)| json!({ "name": format!("{prefix}{name}"), "value": count }),
@@ -263,7 +264,7 @@ impl Metrics {
             parameters.get("state") != Some(other_state) && pool.is_none_or(|pool| name == pool)
         };
         active.retain(|report| is_listed("dropped", &report.scrape_pool));
-        active.sort_by(|left, right| {
+        active.cold_sort_by(|left, right| {
             (&left.scrape_pool, &left.scrape_url).cmp(&(&right.scrape_pool, &right.scrape_url))
         });
 

@@ -1,5 +1,6 @@
 //! The keys of each object in `prometheus.yml`, and the report of those that have no effect.
 
+use diwan_core_cold::ColdSort as _;
 use diwan_core_document::{Node, Value};
 use diwan_wire_admin::metrics::IgnoredKey;
 
@@ -199,7 +200,7 @@ impl FileReader {
 
     pub(super) fn into_ignored_keys(mut self) -> Vec<IgnoredKey> {
         // An alias makes a key appear more than once.
-        self.ignored_keys.sort();
+        self.ignored_keys.cold_sort();
         self.ignored_keys.dedup();
         self.ignored_keys
     }

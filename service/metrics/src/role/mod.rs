@@ -116,9 +116,9 @@ impl Config {
             mailer: node.metrics.mailer.get().cloned(),
             chat_proxy: self.parse_chat_proxy()?,
         };
-        tokio::spawn(log.run(metrics.clone(), node.clone(), intervals, context));
+        diwan_core_cold::spawn(log.run(metrics.clone(), node.clone(), intervals, context));
 
-        tokio::spawn(scrape_when_resumed(metrics.clone(), scrape, node.clone()));
+        diwan_core_cold::spawn(scrape_when_resumed(metrics.clone(), scrape, node.clone()));
 
         // A node that existed before this role must not take the port from a Prometheus on its host.
         if !node.is_upgraded || node.ports.is_configured(LISTEN_KEY) {

@@ -1,6 +1,7 @@
 //! The admin API's lists of rules and alerts.
 
 use axum::Json;
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::SortField;
 use diwan_wire_admin::alerts::{
     ActiveAlert, AlertList, RuleKind, RuleState, RuleStatus, RuleSummary, RuleSummaryList,
@@ -63,7 +64,7 @@ pub(super) async fn list_rule_summaries(
     }));
 
     summaries.retain(|it| query.matches(&it.name) || query.matches(&it.file));
-    summaries.sort_by_key(|it| it.file == BUILTIN);
+    summaries.cold_sort_by_key(|it| it.file == BUILTIN);
 
     let page = call.sorted_page(summaries, &FIELDS)?;
     Ok(Json(RuleSummaryList {

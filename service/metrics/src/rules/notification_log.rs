@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::alerts::ReceiverSettings;
 use diwan_wire_hash::fnv1a;
 use serde::{Deserialize, Serialize};
@@ -243,7 +244,7 @@ impl RulesLedger {
             let is_needed = self.is_resolution_needed(*id, notification);
             (is_needed, notification.resolved_ms, *id)
         }));
-        candidates.sort_unstable();
+        candidates.cold_sort();
 
         let mut dropped = 0;
         for (is_needed, _, id) in &candidates[..excess] {

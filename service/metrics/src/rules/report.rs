@@ -1,6 +1,7 @@
 //! The state of the rules, alerts and receivers for the APIs.
 
 use bytes::Bytes;
+use diwan_core_cold::{ColdCollect as _, ColdSort as _};
 
 use diwan_wire_admin::alerts::{
     ActiveAlert, Evaluation, ReceiverStatus, RuleGroup, RuleKind, RuleStatus, RulesReport,
@@ -52,7 +53,7 @@ fn rule_status(
     });
 
     let mut alerts = Vec::from_iter(alerts);
-    alerts.sort_by(|left, right| left.labels.cmp(&right.labels));
+    alerts.cold_sort_by(|left, right| left.labels.cmp(&right.labels));
 
     let alerting = rule.alerting.as_ref();
     let annotations = alerting.into_iter().flat_map(|it| &it.annotations);
@@ -69,7 +70,7 @@ fn rule_status(
         labels: rule.labels.clone(),
         annotations: annotations
             .map(|(name, template)| (name.clone(), template.source.clone()))
-            .collect(),
+            .cold_collect(),
         evaluation: last_evaluation
             .filter(|it| it.time_ms > 0)
             .map(|it| Evaluation {

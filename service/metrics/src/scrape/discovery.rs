@@ -55,7 +55,7 @@ impl Discovery {
         }
 
         let (output, state) = watch::channel(None);
-        tokio::spawn(self.context.clone().repeat_lookup(source.clone(), output));
+        diwan_core_cold::spawn(self.context.clone().repeat_lookup(source.clone(), output));
         self.lookups.push((source.clone(), state));
         None
     }

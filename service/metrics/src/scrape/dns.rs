@@ -6,6 +6,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use diwan_core_cold::ColdSort as _;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -215,7 +216,7 @@ impl Resolver {
                             .insert("__meta_dns_name".to_owned(), name.to_owned());
                     }
                     // Servers rotate their records, which is not a change.
-                    groups.sort_by(|left, right| left.addresses.cmp(&right.addresses));
+                    groups.cold_sort_by(|left, right| left.addresses.cmp(&right.addresses));
                     return Ok(groups);
                 }
                 Ok(None) => {}

@@ -146,7 +146,7 @@ impl Metrics {
         ));
         let scraper = Scraper::new(self.clone(), target.clone());
 
-        tokio::spawn(async {
+        diwan_core_cold::spawn(async {
             let (_sender, assignment) = watch::channel(Assignment::Scrape(target));
             scraper.run(assignment).await;
         });
@@ -194,7 +194,9 @@ impl Metrics {
                 Entry::Vacant(entry) => {
                     let assignment =
                         entry.insert(watch::Sender::new(Assignment::Scrape(target.clone())));
-                    tokio::spawn(Scraper::new(self.clone(), target).run(assignment.subscribe()));
+                    diwan_core_cold::spawn(
+                        Scraper::new(self.clone(), target).run(assignment.subscribe()),
+                    );
                 }
                 // Only a new interval interrupts the wait for the next scrape.
                 Entry::Occupied(entry) => {

@@ -10,6 +10,7 @@ mod update;
 
 use axum::{Json, Router};
 use diwan_core_auth::{Principal, Scope};
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::mq::{
     PutTopic, Topic, TopicDetails, TopicList, TopicQuery, TopicQueue, TopicSettings,
 };
@@ -136,7 +137,7 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
 
         // A topic appears once in each log, so its rows are merged.
         if states.len() > 1 {
-            rows.sort_by_key(|row| &row.config.name);
+            rows.cold_sort_by_key(|row| &row.config.name);
             rows.dedup_by(|row, merged| {
                 let is_same_topic = row.config.name == merged.config.name;
                 if is_same_topic {

@@ -18,7 +18,7 @@ pub(super) fn track_leader(
     let (forward, signals) = mpsc::unbounded_channel();
     let mut log_signals = options.signals;
 
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         while let Some(signal) = log_signals.recv().await {
             let new_leader = match &signal {
                 Signal::Leads { .. } => Some(node.clone()),

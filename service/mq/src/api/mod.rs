@@ -309,16 +309,16 @@ impl MessageLog {
             servers: Mutex::default(),
         }));
 
-        tokio::spawn(messages.clone().keep_node_registered());
-        tokio::spawn(messages.clone().maintain_system_topics());
-        tokio::spawn(messages.clone().sample_statistics());
-        tokio::spawn(messages.clone().probe_peers());
-        tokio::spawn(messages.clone().run_retention());
-        tokio::spawn(messages.clone().monitor_disk_space());
-        tokio::spawn(messages.clone().run_sealing());
-        tokio::spawn(messages.clone().run_garbage_collection());
-        tokio::spawn(messages.clone().run_tier_reviews());
-        tokio::spawn(transaction_check::run_transaction_checks(
+        diwan_core_cold::spawn(messages.clone().keep_node_registered());
+        diwan_core_cold::spawn(messages.clone().maintain_system_topics());
+        diwan_core_cold::spawn(messages.clone().sample_statistics());
+        diwan_core_cold::spawn(messages.clone().probe_peers());
+        diwan_core_cold::spawn(messages.clone().run_retention());
+        diwan_core_cold::spawn(messages.clone().monitor_disk_space());
+        diwan_core_cold::spawn(messages.clone().run_sealing());
+        diwan_core_cold::spawn(messages.clone().run_garbage_collection());
+        diwan_core_cold::spawn(messages.clone().run_tier_reviews());
+        diwan_core_cold::spawn(transaction_check::run_transaction_checks(
             messages.clone(),
             due_checks,
         ));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_core_auth::AllowList;
+use diwan_core_cold::ColdSort as _;
 use diwan_core_metrics::Readings;
 use diwan_service_role::secrets::read_password_file;
 use diwan_service_role::settings::{ConfigError, check_in_range};
@@ -27,7 +28,7 @@ pub(super) fn parse_federation_settings(table: &Config) -> Result<Federation, Co
     )?;
 
     let mut register_with = table.register_with.clone();
-    register_with.sort();
+    register_with.cold_sort();
     register_with.dedup();
     if let Some(address) = register_with.iter().find(|address| !is_address(address)) {
         return Err(ConfigError(format!(

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_core_metrics::Readings;
 
 use crate::api::{Lag, MessageLog};
@@ -346,7 +347,7 @@ fn collect_topic_readings(logs: &[MessageLog], readings: &Readings) {
     }
 
     let mut totals = Vec::from_iter(totals);
-    totals.sort_by_key(|(_, messages)| std::cmp::Reverse(*messages));
+    totals.cold_sort_by_key(|(_, messages)| std::cmp::Reverse(*messages));
     for (topic, messages) in totals.iter().take(TOPICS_MAX) {
         readings.add(
             "diwan_mq_topic_messages_total",

@@ -259,7 +259,7 @@ impl Role for QueueRole {
             }
 
             if self.table.login {
-                tokio::spawn(sync_access_keys(node.users.clone(), self.users.clone()));
+                diwan_core_cold::spawn(sync_access_keys(node.users.clone(), self.users.clone()));
             }
 
             let caller = node.cluster.caller(MEMBERS_CLASS, MEMBERS_TIMEOUT);
@@ -286,7 +286,7 @@ impl Role for QueueRole {
 
             // A paused copy must not attract the clients of the original's name servers.
             let logs = started_logs.clone();
-            tokio::spawn(async move {
+            diwan_core_cold::spawn(async move {
                 node.view.until_resumed().await;
                 logs.iter().for_each(MessageLog::start_federation_tasks);
             });

@@ -254,7 +254,7 @@ fn forward_changes(
         let mut voters = nodes.voters;
         let voter_tasks = tasks.clone();
         voters.mark_changed();
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             while voters.changed().await.is_ok() {
                 let names = voters.borrow_and_update().clone();
                 let _ = voter_tasks.send(Box::new(move |context: &Rc<RegistryContext>| {
@@ -265,7 +265,7 @@ fn forward_changes(
 
         let mut node_names = nodes.members;
         let tasks = tasks.clone();
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             while node_names.changed().await.is_ok() {
                 let names = node_names.borrow_and_update().clone();
                 let _ = tasks.send(Box::new(move |context: &Rc<RegistryContext>| {

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::registry::{RegistryNode, RegistryPeer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -248,7 +249,7 @@ impl RegistryHttp {
         }
 
         let mut result = requests.join_all().await;
-        result.sort_by_key(|(index, ..)| *index);
+        result.cold_sort_by_key(|(index, ..)| *index);
         result
             .into_iter()
             .map(|(_, node, result)| (node, result))

@@ -20,6 +20,7 @@ mod structure;
 
 use std::fmt;
 
+use diwan_core_cold::ColdSort as _;
 use serde::Serialize;
 
 use crate::failure::Superclasses;
@@ -278,7 +279,7 @@ pub fn check_with(
         }
     }
 
-    findings.sort_by(|left, right| {
+    findings.cold_sort_by(|left, right| {
         (left.severity, &left.place.file).cmp(&(right.severity, &right.place.file))
     });
     findings

@@ -9,6 +9,7 @@ mod terminal;
 
 use std::collections::BTreeMap;
 
+use diwan_core_cold::ColdSort as _;
 use serde_json::Value;
 
 use crate::lang::{
@@ -116,7 +117,7 @@ impl Drawing {
 /// closest to the states.
 fn assign_lane_columns(spans: &[(usize, usize)]) -> Vec<usize> {
     let mut by_length: Vec<usize> = (0..spans.len()).collect();
-    by_length.sort_by_key(|lane| (spans[*lane].1 - spans[*lane].0, *lane));
+    by_length.cold_sort_by_key(|lane| (spans[*lane].1 - spans[*lane].0, *lane));
 
     let mut columns = vec![0; spans.len()];
     let mut occupied: Vec<Vec<(usize, usize)>> = Vec::new();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
+use diwan_core_cold::ColdSort as _;
 use diwan_service_role::LocalRegistry;
 use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
@@ -119,7 +120,7 @@ impl BeanResolver {
             .filter_map(|service| Some(service["service"].as_str()?.split('@').next()?.to_owned()))
             .collect();
 
-        names.sort();
+        names.cold_sort();
         names.dedup();
         Ok(names)
     }

@@ -249,9 +249,9 @@ impl SagaRole {
 
         let hosts = Hosts::new(hosts).with_superclasses(participants.superclasses().clone());
         let rejected_count = Arc::<AtomicUsize>::default();
-        tokio::spawn(check_definitions(hosts.clone(), rejected_count.clone()));
-        tokio::spawn(verify_log_count(hosts.clone(), node.clone()));
-        tokio::spawn(enable_java_values_when_supported(
+        diwan_core_cold::spawn(check_definitions(hosts.clone(), rejected_count.clone()));
+        diwan_core_cold::spawn(verify_log_count(hosts.clone(), node.clone()));
+        diwan_core_cold::spawn(enable_java_values_when_supported(
             hosts.clone(),
             participants.clone(),
         ));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use diwan_core_clock::unix_ns;
+use diwan_core_cold::ColdSort as _;
 use diwan_core_net::admission::TelemetryMemoryError;
 use diwan_wire_admin::observe::{
     DependencyList, ObserveStatus, Operation, OperationList, OperationQuery,
@@ -127,7 +128,7 @@ async fn list_service_calls(observe: TraceService, call: ApiRequest) -> Result<R
     let query = call.list_query()?;
     let (mut active, gaps) = observe.recent_activity().await;
     active.retain(|activity| query.matches(&activity.service));
-    active.sort_by_key(|activity| std::cmp::Reverse(activity.calls));
+    active.cold_sort_by_key(|activity| std::cmp::Reverse(activity.calls));
 
     let services = active.iter().map(|activity| ServiceCalls {
         service: activity.service.clone(),

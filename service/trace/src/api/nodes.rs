@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use bytes::Bytes;
+use diwan_core_cold::ColdSort as _;
 use diwan_core_net::admission::TelemetryMemoryError;
 use diwan_storage_service_host::{Caller, PendingCall};
 use diwan_wire_admin::observe::{Dependency, ObserveStatus};
@@ -361,7 +362,7 @@ impl TraceService {
         found.extend(others.filter_map(|(id, start)| Some((from_hex(&id)?, start))));
 
         // If several nodes hold parts of a trace, sort it by its newest span.
-        found.sort_by_key(|(id, start)| (std::cmp::Reverse(*start), *id));
+        found.cold_sort_by_key(|(id, start)| (std::cmp::Reverse(*start), *id));
         let mut seen = BTreeSet::new();
         found.retain(|(id, _)| seen.insert(*id));
         found.truncate(limit);
@@ -377,7 +378,7 @@ impl TraceService {
         let mut merged: Vec<Operation> = self.store.operations();
         if !others.is_empty() {
             merged.extend(others.into_iter().flatten());
-            merged.sort();
+            merged.cold_sort();
             merged.dedup_by(|next, first| {
                 let same = (&next.service, &next.name, next.kind)
                     == (&first.service, &first.name, first.kind);

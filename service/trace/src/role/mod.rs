@@ -258,7 +258,7 @@ fn connect_to_peers(observe: TraceService, node: &Node) -> TraceService {
     });
 
     let fetcher = observe.clone();
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         let mut positions = HashMap::new();
         loop {
             tokio::time::sleep(KEPT_IDS_FETCH_INTERVAL).await;
@@ -279,7 +279,7 @@ fn serve_grpc(node: &Node, addr: SocketAddr, router: Router) -> io::Result<()> {
     let listener = node.ports.listen("observe.otlp_grpc", addr)?;
     let router =
         diwan_service_role::reject_while_suspended(node.ports.policy("observe.otlp_grpc"), router);
-    tokio::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, router));
+    diwan_core_cold::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, router));
     Ok(())
 }
 

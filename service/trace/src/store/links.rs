@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::observe::Dependency;
 
 use super::TraceId;
@@ -125,7 +126,7 @@ impl ServiceLinks {
                 errors,
             })
             .collect();
-        dependencies.sort_by(|first, other| {
+        dependencies.cold_sort_by(|first, other| {
             (&first.caller, &first.callee).cmp(&(&other.caller, &other.callee))
         });
         dependencies

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use diwan_core_cold::ColdSort as _;
 use prost::Message as _;
 
 use super::StoreCounters;
@@ -55,7 +56,7 @@ pub(super) fn list_segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>>
         segments.extend(number.map(|number| (number, path)));
     }
 
-    segments.sort();
+    segments.cold_sort();
     Ok(segments)
 }
 

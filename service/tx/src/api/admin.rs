@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use axum::{Json, Router};
+use diwan_core_cold::ColdSort as _;
 use diwan_storage_archive::{Archive, ArchiveError, Record};
 use diwan_wire_admin::routes::tx as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
@@ -318,7 +319,7 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
 
     let mut page = query.scan(&mut matches);
     page.items
-        .sort_by_key(|lock| Reverse((lock.transaction, lock.branch)));
+        .cold_sort_by_key(|lock| Reverse((lock.transaction, lock.branch)));
 
     let locks = page.items.into_iter().map(|lock| {
         let holder = state.global(lock.transaction);

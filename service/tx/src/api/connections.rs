@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_core_rollout::APPLICATION_LABEL;
 use diwan_service_role::ConnectionQuery;
 use diwan_storage_service_host::wait_for_barriers;
@@ -94,7 +95,7 @@ impl OpenChannels {
             }
 
             let mut begun = channel.begun.borrow().ids.clone();
-            begun.sort_unstable();
+            begun.cold_sort();
             activities.push(ClientActivity {
                 id: *id,
                 application: client.application.clone(),

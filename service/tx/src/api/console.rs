@@ -15,6 +15,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use axum::{Form, Json, Router};
 use diwan_core_auth::{AuthError, Login, Role};
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_seata::GlobalStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -259,7 +260,7 @@ async fn query_sessions(
         })
         .map(|global| global.id)
         .collect();
-    ids.sort_unstable();
+    ids.cold_sort();
 
     let size = query.page_size.clamp(1, 1_000);
     let from = query.page_num.saturating_sub(1).saturating_mul(size);

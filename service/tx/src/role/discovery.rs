@@ -81,7 +81,7 @@ pub(super) fn register_coordinator(
 
     // The registry may start after the coordinator.
     let registry = node.registry.clone();
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         loop {
             match registry.service.get() {
                 Some(registry) => return registry.register_exclusively(instance),
@@ -100,7 +100,7 @@ fn watch_is_offered(
     let mut availability = node.view.watch_availability(super::GROUP);
     let (sender, receiver) = watch::channel(false);
 
-    tokio::spawn(async move {
+    diwan_core_cold::spawn(async move {
         loop {
             let is_serving = *availability.borrow_and_update() == Availability::Serving;
             let is_voter = voters.borrow_and_update().contains(&name);

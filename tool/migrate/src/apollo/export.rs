@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_properties::Pairs;
 use diwan_wire_zip::{Entry, ZipError};
 use serde::Deserialize;
@@ -118,7 +119,7 @@ fn namespace_text(format: &str, mut items: Vec<Item>) -> Option<String> {
         return item?.value.filter(|value| !value.trim().is_empty());
     }
 
-    items.sort_by_key(|item| item.line_num);
+    items.cold_sort_by_key(|item| item.line_num);
     let mut text = String::new();
     let mut has_value = false;
     for item in items {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use diwan_core_cold::ColdSort as _;
 use diwan_service_config::api::export_format::{
     self, ExportMetadata, METADATA_FILE, NOT_UTF8, OLD_METADATA_FILE, is_system_file,
 };
@@ -117,7 +118,7 @@ fn list_directory(directory: &Path) -> Result<Vec<(String, PathBuf)>, SourceErro
     };
 
     let mut entries = list().map_err(|error| SourceError::File(directory.to_owned(), error))?;
-    entries.sort();
+    entries.cold_sort();
     Ok(entries)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_core_terminal::format_count;
 use diwan_service_config::api::{CONTENT_BYTES_MAX, ChangeError};
 use diwan_service_config::state::md5_of;
@@ -121,7 +122,7 @@ impl Configs {
 
         // A tag can outlive its configuration.
         entries.retain(|_, rows| {
-            rows.others.sort_by_key(|(number, _)| *number);
+            rows.others.cold_sort_by_key(|(number, _)| *number);
             let has_release = rows
                 .others
                 .iter()

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_app_mq::{Access, AdminConnection, MqError};
+use diwan_core_cold::ColdCollect as _;
 use diwan_wire_rocketmq::Command;
 use diwan_wire_rocketmq::codes::{request, response};
 use diwan_wire_rocketmq::name_server::{self, NodeSummary, read_body, read_brokers};
@@ -321,7 +322,7 @@ impl Broker {
         let table = self.get::<Body>(code, fields).await?.table.into_iter();
         Ok(table
             .filter_map(|(key, value)| Some((key, value?)))
-            .collect())
+            .cold_collect())
     }
 
     pub(super) async fn statistics(&self) -> Result<BTreeMap<String, String>, Error> {
@@ -338,7 +339,7 @@ impl Broker {
         let text = String::from_utf8_lossy(&body);
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         let pairs = pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
-        Ok(pairs.collect())
+        Ok(pairs.cold_collect())
     }
 
     pub(super) async fn topics(&self) -> Result<Topics, Error> {

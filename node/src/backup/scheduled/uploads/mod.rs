@@ -12,6 +12,7 @@ mod uploader;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use diwan_core_cold::ColdCollect as _;
 use diwan_storage_backup::LogIndexes;
 use diwan_storage_runtime::NodeMetrics;
 use parking_lot::Mutex;
@@ -34,12 +35,12 @@ pub(super) struct UploadStatus {
 
 /// Starts the tasks of the uploads. `keep_entries` is the value of `raft.snapshot_keep_entries`.
 pub(super) fn start_uploads(backups: &Arc<ScheduledBackups>, hold: LogHold, keep_entries: u64) {
-    tokio::spawn(hold::maintain_hold(backups.clone(), hold, keep_entries));
-    tokio::spawn(uploader::run_uploader(backups.clone()));
+    diwan_core_cold::spawn(hold::maintain_hold(backups.clone(), hold, keep_entries));
+    diwan_core_cold::spawn(uploader::run_uploader(backups.clone()));
 }
 
 fn applied_indexes(metrics: &NodeMetrics) -> LogIndexes {
     let groups = metrics.groups.iter();
     let indexes = groups.map(|group| (group.name.clone(), group.status.applied));
-    indexes.collect()
+    indexes.cold_collect()
 }

@@ -118,7 +118,7 @@ pub(in crate::xa) async fn open_shared_log(
     let (requests, received) = mpsc::unbounded_channel();
     let failure = watch::Sender::new(None);
     let failed = failure.clone();
-    let task = tokio::spawn(async move {
+    let task = diwan_core_cold::spawn(async move {
         let reason = driver.run(received).await;
         tracing::info!(worker, reason, "decision log closed");
         failed.send_replace(Some(reason));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use diwan_core_auth::Principal;
+use diwan_core_cold::{ColdCollect as _, ColdSort as _};
 use diwan_wire_admin::ApiError;
 use diwan_wire_admin::config::{
     GrayProgress, ListenedItem, ListenedList, ListenerQuery, UnreachableNode, Watcher, WatcherList,
@@ -64,7 +65,7 @@ pub(super) async fn list_item_watchers(
     let releases = item.iter().flat_map(|item| item.releases());
     let release_numbers: BTreeMap<String, u64> = releases
         .map(|entry| (entry.md5.clone(), entry.number))
-        .collect();
+        .cold_collect();
 
     let mut watchers = Vec::new();
     let mut unreachable = Vec::new();
@@ -134,7 +135,7 @@ pub(super) async fn list_client_listeners(
 
     let mut watched = configuration.watched_by(caller, &ip).await;
     watched.retain(|(key, _)| query.matches(&key.to_string()));
-    watched.sort_unstable();
+    watched.cold_sort();
     watched.dedup();
 
     let page = query.page(watched);

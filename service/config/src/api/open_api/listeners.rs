@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use diwan_core_cold::ColdCollect as _;
 use serde::Serialize;
 
 use super::call::{ApiVersion, OpenApiCall, Reply};
@@ -51,7 +52,11 @@ pub(super) async fn list_config_listeners(call: OpenApiCall) -> Reply {
         .flat_map(|(_, listeners)| listeners)
         .flatten();
     let md5s = listeners.map(|listener| (listener.ip, listener.md5));
-    Ok(listeners_response(call.version, "config", md5s.collect()))
+    Ok(listeners_response(
+        call.version,
+        "config",
+        md5s.cold_collect(),
+    ))
 }
 
 /// Lists the configurations of `public` and of the request's namespace that the clients at one

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::ApiError;
 use jiff::civil::DateTime;
 use serde_json::{Value, json};
@@ -231,7 +232,7 @@ pub(super) async fn clear_runs(call: WebCall) -> Result<Value, ApiError> {
         if newest_kept > 0 {
             for_each_run(call, |run, _, _| starts.push(run.started_ms()))?;
         }
-        starts.sort_unstable_by(|left, right| right.cmp(left));
+        starts.cold_sort_by(|left, right| right.cmp(left));
         Ok(match newest_kept {
             0 => call.now_ms().saturating_sub(days_kept * DAY_MS),
             _ => starts.get(newest_kept - 1).copied().unwrap_or(0),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_core_timer::Backoff;
 use diwan_service_role::{DELIVERY_BACKOFF, DeliveryError};
 use diwan_wire_admin::alerts::{Delivery, ReceiverSettings};
@@ -266,7 +267,7 @@ impl Dispatcher {
 
         // New groups come first, and then those that have waited the longest.
         updates.retain(|update| attempts[&update.group].next.is_some());
-        updates.sort_by_key(|update| (has_failed(update), attempts[&update.group].next));
+        updates.cold_sort_by_key(|update| (has_failed(update), attempts[&update.group].next));
 
         let is_chat = self.receiver.is_chat();
         let (chat_updates, separate_updates): (Vec<_>, Vec<_>) = updates

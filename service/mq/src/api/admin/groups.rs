@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use diwan_core_auth::{Principal, Scope};
+use diwan_core_cold::ColdCollect as _;
 use diwan_wire_admin::mq::{
     ConsumerClient, ConsumerGroup, ConsumerGroupDetails, ConsumerGroupList, ConsumerGroupSettings,
     GroupQuery, NewOffsets, PutGroup, QueueOffset, QueueProgress, ResetOffsets,
@@ -43,7 +44,7 @@ fn connected_consumers(messages: &MessageLog, group: &str) -> BTreeMap<String, C
             subscriptions: subscriptions
                 .into_iter()
                 .map(|(topic, it)| (topic, it.expression.clone()))
-                .collect(),
+                .cold_collect(),
         });
 
         consumers.extend(clients.map(|client| (client.id.clone(), client)));

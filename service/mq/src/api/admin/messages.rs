@@ -3,6 +3,7 @@
 use axum::Json;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use diwan_core_auth::{Principal, Scope};
+use diwan_core_cold::{ColdCollect as _, ColdSort as _};
 use diwan_wire_admin::mq::{
     BodyQuery, DelayedList, DelayedMessage, Delivery, HalfMessage, HalfMessageList,
     HalfMessageQuery, Message, SendMessage, SentMessage, Tail, TailQuery,
@@ -134,7 +135,7 @@ pub(super) fn describe_message(
         stored_ms: message.stored_ms,
         born_host: message.message.born_host.to_string(),
         reconsumed: message.reconsume_times,
-        properties: properties.collect(),
+        properties: properties.cold_collect(),
         bytes: message.message.body.len(),
         body: String::from_utf8_lossy(body).into_owned(),
         body_base64: text.is_none().then(|| BASE64_STANDARD.encode(body)),
@@ -167,7 +168,7 @@ pub(super) async fn tail_topic(messages: MessageLog, call: ApiRequest) -> Reply<
         return Err(ApiError::missing("topic", name));
     }
 
-    tail_messages.sort_by_key(|message| (message.stored_ms, message.queue, message.offset));
+    tail_messages.cold_sort_by_key(|message| (message.stored_ms, message.queue, message.offset));
     let cursors: Vec<String> = cursors.into_iter().map(Option::unwrap_or_default).collect();
     Ok(Json(Tail {
         messages: tail_messages,

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use axum::Json;
 use diwan_core_auth::{Principal, Scope};
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::mq::{BodyQuery, Message, MessageList, MessageQuery};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Period};
@@ -78,7 +79,7 @@ fn newest_with_tag(
         }
 
         // Positions grow with time, so this keeps the newest messages of all queues so far.
-        newest.sort_unstable_by_key(|record| Reverse(record.position));
+        newest.cold_sort_by_key(|record| Reverse(record.position));
         newest.truncate(count);
     }
     Ok(newest)
@@ -217,7 +218,7 @@ pub(super) async fn search_messages(messages: MessageLog, call: ApiRequest) -> R
     }
 
     list.messages
-        .sort_by_key(|message| Reverse(message.stored_ms));
+        .cold_sort_by_key(|message| Reverse(message.stored_ms));
     list.more |= list.messages.len() > limit;
     list.messages.truncate(limit);
     Ok(Json(list))

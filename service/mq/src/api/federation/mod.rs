@@ -163,16 +163,18 @@ impl MessageLog {
         let federation = self.federation();
         let mut tasks = federation.shared.tasks.lock();
         for address in &federation.register_with {
-            tasks.push(tokio::spawn(registrar::run_registrar(
+            tasks.push(diwan_core_cold::spawn(registrar::run_registrar(
                 self.clone(),
                 address.clone(),
             )));
         }
 
-        tasks.push(tokio::spawn(self.clone().prune_joined_name_servers()));
+        tasks.push(diwan_core_cold::spawn(
+            self.clone().prune_joined_name_servers(),
+        ));
         if federation.accepts_brokers && self.settings().number == 0 {
             let messages = self.clone();
-            tasks.push(tokio::spawn(async move {
+            tasks.push(diwan_core_cold::spawn(async move {
                 loop {
                     tokio::time::sleep(EXPIRY_CHECK_INTERVAL).await;
                     messages.expire_brokers();

@@ -170,8 +170,8 @@ impl MessageLog {
 
     /// Starts the tasks that follow the routing. It is called for one of the node's logs.
     pub(crate) fn start_routing_tasks(&self) {
-        tokio::spawn(self.clone().follow_routing());
-        tokio::spawn(self.clone().poll_remote_members());
+        diwan_core_cold::spawn(self.clone().follow_routing());
+        diwan_core_cold::spawn(self.clone().poll_remote_members());
     }
 
     async fn follow_routing(self) {

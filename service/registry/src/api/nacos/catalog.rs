@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use diwan_core_auth::{Principal, Readable, Writable};
+use diwan_core_cold::{ColdCollect as _, ColdSort as _};
 use diwan_wire_admin::catalog::{
     self as api, Catalog, CatalogQuery, CatalogService, EditEndpoint, EndpointList, EndpointQuery,
 };
@@ -157,7 +158,7 @@ pub(in crate::api) async fn list_catalog_services(
         .iter()
         .flat_map(|name| caller.read(NacosName::from_service(name)))
         .collect();
-    names.sort_unstable();
+    names.cold_sort();
     names.dedup();
 
     let namespaces = BTreeSet::from_iter(names.iter().map(|name| name.namespace_id()));
@@ -202,7 +203,7 @@ fn metadata_without_nulls(metadata: BTreeMap<String, Option<String>>) -> BTreeMa
     let entries = metadata.into_iter();
     entries
         .map(|(key, value)| (key, value.unwrap_or_default()))
-        .collect()
+        .cold_collect()
 }
 
 pub(in crate::api) async fn list_endpoints(
@@ -310,7 +311,7 @@ pub(in crate::api) async fn edit_endpoint(http: RegistryHttp, call: ApiRequest) 
             edit.metadata = metadata
                 .into_iter()
                 .map(|(key, value)| (key, Some(value)))
-                .collect();
+                .cold_collect();
         }
     };
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use diwan_core_cold::ColdSort as _;
 use serde::{Deserialize, Serialize};
 
 use super::identity::Endpoint;
@@ -141,9 +142,9 @@ impl RegistryHttp {
         }
 
         for client in merged.values_mut() {
-            client.published.sort();
+            client.published.cold_sort();
             client.published.dedup();
-            client.subscribed.sort();
+            client.subscribed.cold_sort();
             client.subscribed.dedup();
         }
 

@@ -93,7 +93,7 @@ impl RegistryHttp {
     /// checked while `view` is paused.
     pub fn start_nacos(&self, view: Arc<ClusterView>) {
         let http = self.clone();
-        tokio::spawn(async move {
+        diwan_core_cold::spawn(async move {
             let tick = move |shared: &Rc<RegistryContext>| {
                 shared.expire_leases();
                 shared.expire_udp_subscribers();
@@ -106,7 +106,7 @@ impl RegistryHttp {
 
             while let Some(expired) = http.registry.run_on_registry_thread(tick.clone()).await {
                 if !expired.is_empty() {
-                    tokio::spawn(http.clone().remove_edits(expired));
+                    diwan_core_cold::spawn(http.clone().remove_edits(expired));
                 }
                 tokio::time::sleep(TICK).await;
             }

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_rocketmq::codes::request::{AUTH_GET_USER, AUTH_LIST_ACL, AUTH_LIST_USER};
 use diwan_wire_rocketmq::name_server::read_body;
 use serde::Deserialize;
@@ -99,7 +100,7 @@ pub(super) fn build_account(user: User, acls: &[Acl]) -> Account {
 
     // Custom policies come before default ones, names before prefixes, and long prefixes before
     // short ones. Of two entries for the same resource, the denial is taken to win.
-    entries.sort_by_key(|&(is_default, entry)| {
+    entries.cold_sort_by_key(|&(is_default, entry)| {
         let resource = &entry.resource;
         let precision = (resource.ends_with('*'), Reverse(resource.len()));
         (is_default, precision, entry.allows())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use diwan_core_cold::ColdCollect as _;
 use diwan_wire_rocketmq::codes::response;
 use diwan_wire_rocketmq::{check_group, check_topic};
 use serde::Deserialize;
@@ -148,7 +149,7 @@ pub(super) async fn set_topic(messages: &MessageLog, request: &Request) -> Handl
         write_queue_nums: request.parse_field("writeQueueNums")?,
         perm: Some(request.parse_field_or("perm", READABLE | WRITABLE)?),
         order: request.parse_field_or("order", false)?,
-        attributes: Some(changes.collect()),
+        attributes: Some(changes.cold_collect()),
     };
     store_definitions(messages, vec![topic], topic_command).await
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use diwan_core_auth::{ItemKind, Items, Principal, Role};
+use diwan_core_cold::ColdCollect as _;
 use diwan_service_role::RegisteredInstance;
 use diwan_wire_nacos::Instance;
 use serde_json::{Map, Value, json};
@@ -249,7 +250,7 @@ impl RegistryHttp {
                             .metadata
                             .into_iter()
                             .filter_map(|(key, value)| Some((key, value?)))
-                            .collect(),
+                            .cold_collect(),
                     }
                 }));
             }
