@@ -1,10 +1,11 @@
 # shellcheck shell=bash disable=SC2154
 # Steps that run `cargo test`. Source this file after steps.sh.
 #
-# Every command selects the whole workspace. Selecting single packages would change the features of their
-# dependencies, and Cargo would compile those again.
+# The commands select the packages in `cargo_options`. A selection without diwan-cli gives the dependencies other
+# features than the whole workspace does, and Cargo then compiles them again.
 
-# cargo_test NAME ARGUMENT...: runs `cargo test` and counts each test in the summary. Fails if no test has run.
+# cargo_test NAME ARGUMENT...: runs `cargo test` and counts each test in the summary. Fails if no test has run,
+# unless MAY_BE_EMPTY is set.
 # ONLY and EXCEPT select packages by directory (see .ci/test-runner). EXPECT is the number of tests that must run.
 # Ignored tests count as skipped, unless COUNT_IGNORED is "no".
 cargo_test() {
@@ -15,7 +16,8 @@ cargo_test() {
         --config "target.'cfg(all())'.runner = ['$repository/.ci/test-runner']" "$@" </dev/null >"$log" 2>&1
     status=$?
     read -r passed failed < <(awk '/^test result: / { p += $4; f += $6 } END { print p + 0, f + 0 }' "$log")
-    if [ $status = 0 ] && { [ "$passed" = 0 ] || [ "$passed" != "${EXPECT:-$passed}" ]; }; then
+    if [ -n "${MAY_BE_EMPTY:-}" ] && grep -q '^error: no library targets found' "$log"; then status=0; fi
+    if [ $status = 0 ] && { [ "$passed${MAY_BE_EMPTY:-}" = 0 ] || [ "$passed" != "${EXPECT:-$passed}" ]; }; then
         echo "FAILED: $passed tests ran, expected ${EXPECT:-at least one}" >>"$log"
         status=1
     fi
@@ -42,7 +44,7 @@ cargo_nextest() {
 
     # Tests with sockets mostly wait, so more tests run at a time than there are cores.
     cargo nextest run "${cargo_options[@]}" --tests --test-threads $(($(nproc) + 3)) --color never \
-        --status-level all --final-status-level none </dev/null 2>&1 |
+        --status-level all --final-status-level none ${MAY_BE_EMPTY:+--no-tests=pass} </dev/null 2>&1 |
         tee "$log" | grep --line-buffered -avE '^ +(START|PASS|SKIP) '
     status=${PIPESTATUS[0]}
 
