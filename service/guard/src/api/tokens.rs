@@ -8,7 +8,7 @@ use diwan_core_net::{ClientStream, Listener};
 use diwan_wire_sentinel::{
     Body, FRAME_BYTES_MAX, Status, read_request, write_pong, write_token_response,
 };
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -20,6 +20,9 @@ const CONNECTIONS_MAX: usize = 20_000;
 const READ_BYTES_MAX: usize = 32 << 10;
 /// Idle timeout of a client connection. Sentinel has the same default.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Interval at which an idle client is sent a frame. NAT devices and load balancers commonly drop a
+/// connection after a minute without one.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for writing responses to a client.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -49,6 +52,40 @@ pub(super) async fn accept_token_clients(quota: Quota, listener: Listener) {
     }
 }
 
+/// Appends a client's next bytes to `buffer`, and returns their number.
+///
+/// Sentinel's client pings only when it connects, and does not reconnect when its requests time
+/// out. It would therefore use its local rules for a long time after a link has silently dropped
+/// the connection. The response to its ping is repeated to prevent that, and the client only logs
+/// it (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-client-default/.../TokenClientHandler.java`).
+/// `client_count` returns the content of that response, or `None` if the client has not pinged.
+async fn read_with_keepalive(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    buffer: &mut Vec<u8>,
+    client_count: impl Fn() -> Option<i32>,
+) -> std::io::Result<usize> {
+    buffer.reserve(READ_BYTES_MAX);
+    let mut idle_time = Duration::ZERO;
+    loop {
+        let mut limited_stream = (&mut *stream).take(READ_BYTES_MAX as u64);
+        if let Ok(result) = timeout(KEEPALIVE_INTERVAL, limited_stream.read_buf(buffer)).await {
+            return result;
+        }
+
+        idle_time += KEEPALIVE_INTERVAL;
+        if idle_time >= IDLE_TIMEOUT {
+            return Err(std::io::ErrorKind::TimedOut.into());
+        }
+
+        if let Some(clients) = client_count() {
+            // No client gives a token request the ID 0.
+            let mut pong = Vec::new();
+            write_pong(&mut pong, 0, clients);
+            timeout(WRITE_TIMEOUT, stream.write_all(&pong)).await??;
+        }
+    }
+}
+
 /// A response that is waiting to be written. Responses are written in request order.
 enum PendingResponse {
     Pong(i32, i32),
@@ -68,10 +105,8 @@ impl TokenClient {
         let mut buffer = Vec::new();
         let mut out = Vec::new();
         loop {
-            buffer.reserve(READ_BYTES_MAX);
-            let mut limited_stream = (&mut stream).take(READ_BYTES_MAX as u64);
-            let read_bytes = timeout(IDLE_TIMEOUT, limited_stream.read_buf(&mut buffer)).await??;
-            if read_bytes == 0 {
+            let client_count = || Some(self.client_count(self.namespace.as_deref()?));
+            if read_with_keepalive(&mut stream, &mut buffer, client_count).await? == 0 {
                 return Ok(());
             }
 
@@ -182,6 +217,10 @@ impl TokenClient {
             self.namespace = Some(namespace.to_owned());
             self.quota.inner.confirmation_requested.notify_one();
         }
+        self.client_count(namespace)
+    }
+
+    fn client_count(&self, namespace: &str) -> i32 {
         i32::try_from(self.quota.cluster_client_count(namespace)).unwrap_or(i32::MAX)
     }
 
@@ -202,5 +241,32 @@ impl TokenClient {
 impl Drop for TokenClient {
     fn drop(&mut self) {
         self.leave_namespace();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::duplex;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_client_that_has_pinged_gets_pongs_until_the_idle_timeout() {
+        let mut pong = Vec::new();
+        write_pong(&mut pong, 0, 3);
+
+        for (client_count, expected) in [(Some(3), pong.repeat(19)), (None, Vec::new())] {
+            let (mut client, mut server) = duplex(READ_BYTES_MAX);
+            let start = Instant::now();
+            let result = read_with_keepalive(&mut server, &mut Vec::new(), || client_count).await;
+            assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+            assert_eq!(start.elapsed(), IDLE_TIMEOUT);
+
+            drop(server);
+            let mut received = Vec::new();
+            client.read_to_end(&mut received).await.unwrap();
+            assert_eq!(received, expected);
+        }
     }
 }
