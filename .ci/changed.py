@@ -12,8 +12,8 @@ from pathlib import Path
 
 # A change of these files can alter every build or test.
 SHARED_FILES = ("Cargo.toml", ".cargo/", ".config/", ".ci/test-runner")
-# This package's tests read all Markdown files, and the files in deploy/.
-DOCUMENTATION_PACKAGE = "diwan-cli"
+# This package's tests read the Markdown files, the manifests and deploy/, and follow links to any file.
+REPOSITORY_TESTS = "diwan-cli"
 PATH_LITERAL = re.compile(r'"[./]*([\w.-]+/[\w./-]*)"')
 
 
@@ -27,18 +27,19 @@ class Package:
     paths: frozenset[str]
 
     def reads(self, file: str) -> bool:
-        if self.name == DOCUMENTATION_PACKAGE and (file.endswith(".md") or file.startswith("deploy/")):
-            return True
         return any(f"/{file}".endswith(f"/{path}") or file.startswith(path.rstrip("/") + "/") for path in self.paths)
 
 
-def select(packages: list[Package], files: Iterable[str], locked: Iterable[str] = ()) -> set[str]:
+def select(packages: list[Package], files: Iterable[str], locked: Iterable[str] = (), *, has_deletions: bool = False) -> set[str]:
     """Returns the packages to test. `locked` names the packages that Cargo.lock now resolves differently."""
     rebuilt = set(locked)
-    readers = set()
+    readers = {REPOSITORY_TESTS} if has_deletions else set()
     for file in files:
         if file.startswith(SHARED_FILES):
             return {package.name for package in packages}
+
+        if file.endswith((".md", "Cargo.toml")) or file.startswith("deploy/"):
+            readers.add(REPOSITORY_TESTS)
 
         owners = [package for package in packages if file.startswith(package.directory + "/")]
         if owners:
@@ -105,7 +106,8 @@ def main(base: str) -> None:
     files += git_files("ls-files", "--others", "--exclude-standard")
     locked = changed_third_party(output_of("git", "show", f"{base}:Cargo.lock"), Path("Cargo.lock").read_text())
 
-    for name in sorted(select(read_packages(), files, locked)):
+    has_deletions = not all(Path(file).exists() for file in files)
+    for name in sorted(select(read_packages(), files, locked, has_deletions=has_deletions)):
         print(name)
 
 

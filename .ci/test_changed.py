@@ -51,11 +51,15 @@ class Selection(unittest.TestCase):
             ("interop/frames/java/call.hex", ABOVE_CODEC),
             ("console/build/index.html", {"node", "diwan-cli"}),
             ("docs/guides/rpc.md", {"diwan-cli"}),
+            ("examples/example/Cargo.toml", {"example", "diwan-cli"}),
             ("interop/check-rpc", set()),
             ("Cargo.toml", {package.name for package in PACKAGES}),
         ]:
             with self.subTest(file):
                 self.assertEqual(select(PACKAGES, [file]), expected)
+
+    def test_a_deleted_file_selects_the_test_of_the_links(self):
+        self.assertEqual(select(PACKAGES, ["docs/images/overview.png"], has_deletions=True), {"diwan-cli"})
 
     def test_an_updated_library_selects_its_users(self):
         self.assertEqual(changed_third_party(lock("1.0.0"), lock("1.0.0")), set())

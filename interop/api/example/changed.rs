@@ -13,6 +13,12 @@ pub struct LosesClone { a: u8 }
 pub trait GainsMethod { fn run(&self); }
 pub trait LosesDefault { fn run(&self); }
 pub trait LosesDyn { fn run<T>(&self) {} }
+pub struct ChangesDefault<T = u16>(T);
+pub fn changes_foreign_type(_: std::collections::btree_set::IntoIter<u8>) {}
+pub struct GainsBound<T>(T);
+impl<T> GainsBound<T> { pub fn a() {} }
+impl<T: Clone> GainsBound<T> { pub fn b() {} }
+pub struct TupleError(pub u8);
 mod private { pub struct Leaked { pub b: u8 } }
 pub fn leak() -> private::Leaked { loop {} }
 pub enum NewError { A }

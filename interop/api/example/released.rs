@@ -14,6 +14,10 @@ pub struct LosesClone { a: u8 }
 pub trait GainsMethod {}
 pub trait LosesDefault { fn run(&self) {} }
 pub trait LosesDyn {}
+pub struct ChangesDefault<T = u8>(T);
+pub fn changes_foreign_type(_: std::collections::hash_set::IntoIter<u8>) {}
+pub struct GainsBound<T>(T);
+impl<T> GainsBound<T> { pub fn a() {} pub fn b() {} }
 mod private { pub struct Leaked { pub a: u8 } }
 pub fn leak() -> private::Leaked { loop {} }
 

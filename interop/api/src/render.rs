@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::fs;
 
 use rustdoc_types::{
-    Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, ItemSummary, Module, StructKind, Target,
-    VariantKind,
+    Attribute, Crate, FORMAT_VERSION, GenericParamDefKind, Generics, Id, Item, ItemEnum, ItemKind,
+    ItemSummary, Module, StructKind, Target, TypeAlias, VariantKind,
 };
 
 use crate::Error;
@@ -58,23 +58,36 @@ fn add_declarations(listing: &mut Listing, graph: &Graph, names: &Names) -> Resu
 
     // Without sorting, each item of the root is followed by its members.
     let mut crate_name = None;
-    for line in api.items() {
-        let Some(parent) = line.parent_id() else {
+    let mut headers = HashMap::new();
+    for item in api.items() {
+        crate_name = names.crates.get(&item.id()).or(crate_name);
+        let (Some(parent), Some(crate_name)) = (item.parent_id(), crate_name) else {
             continue;
         };
-        crate_name = names.crates.get(&line.id()).or(crate_name);
 
-        // The trait's own lines have the signatures of its methods.
-        let is_implied = matches!(
-            graph.items.get(&parent).map(|item| &item.inner),
+        let line = item.to_string();
+        match graph.items.get(&parent).map(|parent| &parent.inner) {
+            // The trait's own lines have the signatures of its methods.
             Some(ItemEnum::Impl(block))
-                if block.trait_.is_some() && !graph.associated_types(block).any(|id| id == line.id())
-        );
-        if let Some(crate_name) = crate_name.filter(|_| !is_implied) {
-            listing.add(crate_name, line.to_string());
+                if block.trait_.is_some() && graph.kind(item.id()) != Some(ItemKind::AssocType) => {
+            }
+            Some(ItemEnum::Impl(block))
+                if block.trait_.is_none() && has_bounds(&block.generics) =>
+            {
+                listing.add(crate_name, format!("{line} in {}", headers[&parent]));
+            }
+            _ => listing.add(crate_name, line.clone()),
         }
+        headers.insert(item.id(), line);
     }
     Ok(())
+}
+
+fn has_bounds(generics: &Generics) -> bool {
+    !generics.where_predicates.is_empty()
+        || generics.params.iter().any(|parameter| {
+            matches!(&parameter.kind, GenericParamDefKind::Type { bounds, .. } if !bounds.is_empty())
+        })
 }
 
 /// Returns a crate with an unnamed root, in which each listed item has its whole path as its name.
@@ -87,12 +100,22 @@ fn flat_crate(graph: &Graph, names: &Names) -> Crate {
     });
 
     let mut items = Vec::new();
+    let mut unused_ids = (0..=u32::MAX).rev().map(Id);
     for (id, name) in &names.listed {
         let Some(item) = index.get_mut(id) else {
             continue;
         };
         item.name = Some(name.clone());
         hide_private_tuple(item);
+
+        // `public-api` renders the root's items in reverse, so these follow their type.
+        for (alias, id) in aliases_for_defaults(item, name)
+            .into_iter()
+            .zip(&mut unused_ids)
+        {
+            index.insert(id, Item { id, ..alias });
+            items.push(id);
+        }
         items.push(*id);
     }
 
@@ -136,19 +159,52 @@ fn hide_private_tuple(item: &mut Item) {
     }
 }
 
-/// Returns the path of a third-party item without the private modules, which change with each
-/// version of its crate.
+/// `public-api` omits the defaults of type parameters, so each one is listed as a type alias.
+fn aliases_for_defaults(item: &Item, path: &str) -> Vec<Item> {
+    let generics = match &item.inner {
+        ItemEnum::Enum(definition) => &definition.generics,
+        ItemEnum::Struct(definition) => &definition.generics,
+        ItemEnum::Trait(definition) => &definition.generics,
+        ItemEnum::TypeAlias(definition) => &definition.generics,
+        _ => return Vec::new(),
+    };
+
+    let mut aliases = Vec::new();
+    for parameter in &generics.params {
+        if let GenericParamDefKind::Type {
+            default: Some(default),
+            ..
+        } = &parameter.kind
+        {
+            let alias = TypeAlias {
+                type_: default.clone(),
+                generics: Generics {
+                    params: Vec::new(),
+                    where_predicates: Vec::new(),
+                },
+            };
+            aliases.push(Item {
+                name: Some(format!("{path}<default {}>", parameter.name)),
+                attrs: Vec::new(),
+                inner: ItemEnum::TypeAlias(alias),
+                ..item.clone()
+            });
+        }
+    }
+    aliases
+}
+
+/// Returns the path of a third-party item's definition, or the name of a familiar item.
 fn foreign_path(summary: &ItemSummary) -> String {
     match summary.path.as_slice() {
-        [origin, module, .., name] if ["alloc", "core", "std"].contains(&origin.as_str()) => {
-            if FAMILIAR_MODULES.contains(&module.as_str()) {
-                name.clone()
-            } else {
-                format!("std::{module}::{name}")
-            }
+        [origin, module, .., name]
+            if ["alloc", "core"].contains(&origin.as_str())
+                && FAMILIAR_MODULES.contains(&module.as_str())
+                && !name.contains("Iter") =>
+        {
+            name.clone()
         }
-        [origin, .., name] => format!("{origin}::{name}"),
-        path => path.concat(),
+        path => path.join("::"),
     }
 }
 
@@ -170,7 +226,9 @@ fn complete_member_lists(graph: &Graph, item: &Item, path: &str) -> Vec<String> 
                 fields,
                 has_stripped_fields: false,
             } => fields.clone(),
-            // The declaration of a tuple struct shows all its fields.
+            StructKind::Tuple(fields) if fields.iter().all(Option::is_some) => {
+                fields.iter().flatten().copied().collect()
+            }
             StructKind::Plain { .. } | StructKind::Tuple(_) => return lines,
         },
         ItemEnum::Variant(variant) => match &variant.kind {
