@@ -64,7 +64,7 @@ impl Listing {
         fs::create_dir_all(directory).map_err(Error::for_file(directory))?;
         for (crate_name, lines) in &self.lines_by_crate {
             let mut lines = Vec::from_iter(lines.iter().map(String::as_str));
-            lines.sort_by_key(|line| subject(line));
+            lines.sort_by_key(|line| item_path(line));
 
             let path = directory.join(format!("{crate_name}.txt"));
             fs::write(&path, lines.join("\n") + "\n").map_err(Error::for_file(&path))?;
@@ -91,7 +91,7 @@ impl Listing {
         self.lines()
             .into_iter()
             .filter(|line| line.contains("pub ") && !line.starts_with("pub use "))
-            .map(subject)
+            .map(item_path)
             .collect()
     }
 
@@ -102,13 +102,13 @@ impl Listing {
 
         let mut violations = Vec::new();
         for &line in recorded_lines.difference(&current_lines) {
-            let replacement = added.iter().copied().find(|new| replaces(new, line));
+            let replacement = added.iter().copied().find(|new| is_replacement(new, line));
             violations.push(Violation::Broken { line, replacement });
         }
 
         let recorded_paths = self.paths();
         for line in added.iter().filter(|line| line.starts_with("exhaustive ")) {
-            let path = subject(line);
+            let path = item_path(line);
             let is_new_type = !recorded_paths.is_empty()
                 && !recorded_paths.contains(path)
                 && added.iter().any(|line| declares_type(line, path));
@@ -121,7 +121,7 @@ impl Listing {
 }
 
 /// Returns the path of the item that a line is about.
-fn subject(line: &str) -> &str {
+fn item_path(line: &str) -> &str {
     let tail = if line.starts_with("pub use ") {
         line.rsplit_once(" as ")
     } else if line.starts_with("impl") {
@@ -136,12 +136,12 @@ fn subject(line: &str) -> &str {
         .map_or("", |path| path.trim_end_matches(':'))
 }
 
-fn replaces(new: &str, old: &str) -> bool {
+fn is_replacement(new: &str, old: &str) -> bool {
     let keyword = old.split(' ').next().unwrap_or_default();
-    let is_same_item = !subject(old).is_empty() && subject(new) == subject(old);
+    let is_same_item = !item_path(old).is_empty() && item_path(new) == item_path(old);
     is_same_item && !old.starts_with("impl") && new.starts_with(keyword)
 }
 
 fn declares_type(line: &str, path: &str) -> bool {
-    (line.starts_with("pub enum ") || line.starts_with("pub struct ")) && subject(line) == path
+    (line.starts_with("pub enum ") || line.starts_with("pub struct ")) && item_path(line) == path
 }

@@ -66,7 +66,7 @@ impl Error {
 }
 
 /// Returns the API of a workspace. Items keep the names that they have in `recorded`.
-fn list(workspace: &Workspace, graph: &Graph, recorded: &Listing) -> Result<Listing, Error> {
+fn list_api(workspace: &Workspace, graph: &Graph, recorded: &Listing) -> Result<Listing, Error> {
     let names = Names::find(graph, &workspace.released_crates(), &recorded.paths());
 
     let mut listing = render::render_items(graph, &names)?;
@@ -74,7 +74,7 @@ fn list(workspace: &Workspace, graph: &Graph, recorded: &Listing) -> Result<List
     Ok(listing)
 }
 
-fn run(arguments: &Arguments) -> Result<bool, Error> {
+fn check_listings(arguments: &Arguments) -> Result<bool, Error> {
     let recorded = Listing::read(&arguments.listings)?;
     if recorded.len() == 0 && !arguments.record {
         return Err(Error::NoListings(arguments.listings.clone()));
@@ -82,7 +82,7 @@ fn run(arguments: &Arguments) -> Result<bool, Error> {
 
     let workspace = Workspace::read(&arguments.workspace, &arguments.target_dir)?;
     let graph = Graph::join(workspace.document()?)?;
-    let current = list(&workspace, &graph, &recorded)?;
+    let current = list_api(&workspace, &graph, &recorded)?;
     let violations = recorded.violations_by(&current);
     for violation in &violations {
         println!("{violation}");
@@ -92,7 +92,7 @@ fn run(arguments: &Arguments) -> Result<bool, Error> {
     }
 
     if arguments.record {
-        list(&workspace, &graph, &Listing::default())?.write(&arguments.listings)?;
+        list_api(&workspace, &graph, &Listing::default())?.write(&arguments.listings)?;
     }
     let added = current.len() - recorded.len();
     println!("{} released lines hold, {added} are new", recorded.len());
@@ -100,7 +100,7 @@ fn run(arguments: &Arguments) -> Result<bool, Error> {
 }
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    match check_listings(&Arguments::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

@@ -247,7 +247,10 @@ fn complete_member_lists(graph: &Graph, item: &Item, path: &str) -> Vec<String> 
     };
 
     if !item.attrs.contains(&Attribute::NonExhaustive) {
-        lines.push(format!("exhaustive {path} {}", braced(graph, &members)));
+        lines.push(format!(
+            "exhaustive {path} {}",
+            member_list(graph, &members)
+        ));
     }
     lines
 }
@@ -260,7 +263,7 @@ fn has_default(item: &Item) -> bool {
     }
 }
 
-fn braced(graph: &Graph, members: &[Id]) -> String {
+fn member_list(graph: &Graph, members: &[Id]) -> String {
     let names: BTreeSet<&str> = members.iter().map(|id| graph.name(*id)).collect();
     format!("{{{}}}", Vec::from_iter(names).join(", "))
 }

@@ -108,7 +108,7 @@ impl Workspace {
     pub(crate) fn document(&self) -> Result<Vec<Value>, Error> {
         let packages = self.reachable_packages()?;
 
-        let mut command = cargo(&self.root);
+        let mut command = cargo_command(&self.root);
         command.args(["doc", "--locked", "--lib", "--no-deps"]);
         command.arg("--target-dir").arg(&self.target_directory);
         command.args(packages.iter().map(|name| format!("--package={name}")));
@@ -130,7 +130,7 @@ impl Workspace {
     }
 
     fn reachable_packages(&self) -> Result<BTreeSet<String>, Error> {
-        let mut command = cargo(&self.root);
+        let mut command = cargo_command(&self.root);
         command.args(["tree", "--locked", "--edges=normal", "--prefix=none"]);
         for package in &self.released {
             command.args(["--package", &package.name]);
@@ -156,7 +156,8 @@ impl Workspace {
 }
 
 fn released_metadata(directory: &Path) -> Result<Metadata, Error> {
-    let output = output_of(cargo(directory).args(["metadata", "--no-deps", "--format-version=1"]))?;
+    let output =
+        output_of(cargo_command(directory).args(["metadata", "--no-deps", "--format-version=1"]))?;
     let mut metadata: Metadata = serde_json::from_str(&output)?;
     metadata
         .packages
@@ -168,7 +169,7 @@ fn crate_name(package: &str) -> String {
     package.replace('-', "_")
 }
 
-fn cargo(directory: &Path) -> Command {
+fn cargo_command(directory: &Path) -> Command {
     let mut command = Command::new("cargo");
     command.current_dir(directory).arg("--quiet");
     command
