@@ -5,11 +5,12 @@
     Asia/Shanghai                               UTC, logins
 
 - Applications reach the nodes only through the balancer, so a node sees one source address for all of them. A node
-  cannot connect to an application.
+  cannot connect to an application, so it cannot run jobs.
 - The balancer spreads each default port, such as 8848, over the ready nodes. Some protocols send their clients to a
   particular node, so node N also advertises the balancer's address with its ports raised by N * 10,000.
 - A connection that has been idle for `idle_timeout_s` is dropped without FIN or RST. This applies on both sides of the
-  balancer and between the nodes.
+  balancer and between the nodes. The default of 45 s is shorter than Apollo's long poll.
+- Sentinel's dashboard port 8719 is open only with the setting `quota.open`.
 - Applications reach each other and the script, at ROUTER_IP, over ordinary links. Run their databases there.
 
 The script must be started through `namespaces.isolated`. nat_layout_check.py verifies these properties.
@@ -145,6 +146,7 @@ class Member(Node):
 
 class NatLayout:
     """The `with` block is entered when the balancer uses all nodes. `settings` is TOML that is added for each node.
+    Use dotted keys in it, and do not repeat those that the layout sets.
 
     Applications log in as the operator USER with `password`, sign for the queue as USER with `mq_secret`, and send
     `job_token` as executors.

@@ -1,11 +1,13 @@
 //! The cluster's status reports hung disks, different settings and incomplete members, and routes
 //! stay the same when the members change.
 
-use std::fs;
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
+use std::{fs, io};
 
-use diwan_testkit::{Cluster, Node, NodeBuilder, eventually, free_host, wait_for_leader};
+use diwan_testkit::{
+    Cluster, Node, NodeBuilder, eventually, eventually_value, free_host, wait_for_leader,
+};
 use diwan_wire_rocketmq::Route;
 use diwan_wire_rocketmq::codes::request::GET_ROUTEINFO_BY_TOPIC;
 
@@ -125,4 +127,43 @@ fn a_topic_has_the_same_queues_on_any_number_of_nodes() {
         first.cli_ok(&["cluster", "add", &second.id]);
         assert_eq!(write_queues_with(&second), expected);
     }
+}
+
+#[test]
+fn a_dead_node_leaves_the_retry_routes_although_a_balancer_accepts_its_connections() {
+    let balancer = TcpListener::bind((free_host(), 0)).unwrap();
+    let balanced_address = balancer.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut connection in balancer.incoming().flatten() {
+            std::thread::spawn(move || io::copy(&mut connection, &mut io::sink()));
+        }
+    });
+
+    let root = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(root.path(), 3, |index| {
+        let node = queue_node().env("DIWAN__MQ__RETRY_BROKERS", 2);
+        match index {
+            2 => node.env("DIWAN__MQ__ADVERTISE", &balanced_address),
+            _ => node,
+        }
+    });
+    cluster.iter().for_each(Node::wait_for_ready);
+    cluster[0].wait_for_ok("PUT /mq/v1/topics/orders", r#"{"queues":4}"#);
+
+    // Producers send to each broker's address 0.
+    let name_server = (cluster[0].host.clone(), 9876);
+    let sends_through_balancer = || {
+        let mut client = Client(TcpStream::connect(&name_server).unwrap());
+        let (_, route) = client.call(GET_ROUTEINFO_BY_TOPIC, &[("topic", "orders")], b"");
+        let brokers = Route::read(&route)?.brokers;
+        Some(
+            brokers
+                .iter()
+                .any(|it| it.addresses[&0] == balanced_address),
+        )
+    };
+    eventually_value(sends_through_balancer, |sends| *sends == Some(true));
+
+    cluster[2].kill();
+    eventually_value(sends_through_balancer, |sends| *sends == Some(false));
 }

@@ -87,8 +87,10 @@ impl MessageLog {
             }
 
             let others = self.other_members();
-            for (_, addresses) in &others {
-                let is_reachable = accepts_clients(&addresses.broker).await;
+            for (node, addresses) in &others {
+                // A load balancer can accept connections for a node that is down.
+                let is_reachable =
+                    accepts_clients(&addresses.broker).await && self.has_connection_to(node).await;
                 let mut unreachable = self.0.unreachable_peers.0.lock();
                 if is_reachable {
                     unreachable.remove(&addresses.broker)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_storage_service_host::CallError;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -24,6 +25,14 @@ impl MessageLog {
         let members = groups.iter().map(|it| (it.clone(), self.local_members(it)));
         let response = serde_json::to_vec(&MembersByGroup::from_iter(members));
         response.unwrap_or_default().into()
+    }
+
+    /// Returns false if a request cannot be sent to the node's own port. A slow response, or none
+    /// from a release without this request, does not count.
+    pub(in crate::api) async fn has_connection_to(&self, node: &str) -> bool {
+        let no_groups = Bytes::from_static(b"[]");
+        let response = self.consumer_routing().caller.request(node, no_groups);
+        !matches!(response.await, Err(CallError::NotSent(_)))
     }
 
     /// Returns the members of each group on the other nodes that respond.
