@@ -234,8 +234,8 @@ impl Client {
         Ok(request)
     }
 
-    /// The box keeps the future of a request on an open connection small. Without it, each crate that
-    /// sends a request would also compile the connections of hyper and rustls again.
+    /// The box keeps the future of a request on an open connection small. Without it, each crate
+    /// that sends a request would also compile the connections of hyper and rustls again.
     #[inline(never)]
     fn connect<'a>(
         &'a self,

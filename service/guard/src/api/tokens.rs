@@ -57,7 +57,7 @@ pub(super) async fn accept_token_clients(quota: Quota, listener: Listener) {
 /// Sentinel's client pings only when it connects, and does not reconnect when its requests time
 /// out. It would therefore use its local rules for a long time after a link has silently dropped
 /// the connection. The response to its ping is repeated to prevent that, and the client only logs
-/// it (`alibaba/Sentinel:sentinel-cluster/sentinel-cluster-client-default/.../TokenClientHandler.java`).
+/// it (`TokenClientHandler` in `alibaba/Sentinel:sentinel-cluster/sentinel-cluster-client-default`).
 /// `client_count` returns the content of that response, or `None` if the client has not pinged.
 async fn read_with_keepalive(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
