@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use diwan_core_cold::ColdSort as _;
 use diwan_core_promql::{Matcher, Operator};
 use diwan_service_role::SamplesError;
 use diwan_storage_tsdb::{FUTURE_MS_MAX, Selection, StoreError};
@@ -210,7 +209,7 @@ impl Metrics {
 
         let mut nodes = self.peers.others.borrow().clone();
         nodes.retain(|node| rank(node) < rank(&self.peers.own_name));
-        nodes.cold_sort_by_key(|node| rank(node));
+        nodes.sort_by_key(|node| rank(node));
         nodes
     }
 

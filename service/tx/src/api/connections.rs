@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_core_cold::ColdSort as _;
 use diwan_core_rollout::APPLICATION_LABEL;
 use diwan_service_role::ConnectionQuery;
 use diwan_storage_service_host::wait_for_barriers;
@@ -95,7 +94,7 @@ impl OpenChannels {
             }
 
             let mut begun = channel.begun.borrow().ids.clone();
-            begun.cold_sort();
+            begun.sort_unstable();
             activities.push(ClientActivity {
                 id: *id,
                 application: client.application.clone(),
