@@ -112,10 +112,14 @@ async fn an_operator_sets_the_health_only_of_an_unchecked_instance() {
         400
     );
 
+    // Turning the check off discards its result before the response.
+    wait_for_json(json!([false]), async || node.listed_values("healthy").await).await;
     assert_eq!(
         set_checker(&node, json!({ "type": "NONE" }), None).await,
         200
     );
+    assert_eq!(node.listed_values("healthy").await, json!([true]));
+
     for is_healthy in [true, false, true] {
         node.send_ok(&format!("PUT {health}&healthy={is_healthy}"))
             .await;

@@ -198,6 +198,34 @@ impl RegistryContext {
         }
     }
 
+    /// Discards the results of a cluster's checks if they have been turned off.
+    pub(super) fn reset_unchecked_health(&self, service: &ServiceName, cluster: &str) {
+        let checker = self.configured_checker(service, cluster);
+        if checker != Some(Checker::None) {
+            return;
+        }
+
+        let mut changed = Vec::new();
+        let mut persistent = self.nacos.persistent.borrow_mut();
+        for (_, instance) in persistent.0.get_mut(service).into_iter().flatten() {
+            let health = &mut instance.health;
+            if instance.endpoint.cluster == cluster && health.health_override().is_some() {
+                (health.is_healthy, health.streak) = (health.is_registered_healthy, 0);
+                changed.push(instance.endpoint.clone());
+            }
+        }
+
+        drop(persistent);
+        for endpoint in changed {
+            self.apply_edit(service, &endpoint);
+        }
+    }
+
+    fn configured_checker(&self, service: &ServiceName, cluster: &str) -> Option<Checker> {
+        let services = self.nacos.services.borrow();
+        Some(services.cluster(service, cluster)?.checker.clone())
+    }
+
     /// Starts the checks that are due, beginning with those that have waited longest.
     pub(super) fn start_health_checks(self: &Rc<Self>) {
         let now = self.now().monotonic;
@@ -285,6 +313,12 @@ impl RegistryContext {
         };
 
         instance.health.due = Some(self.now().monotonic + self.nacos.health_interval);
+        // The check may have been changed or turned off while it ran.
+        let checker = self.configured_checker(service, &instance.endpoint.cluster);
+        if checker.unwrap_or_default() != check.checker {
+            return;
+        }
+
         let check_times = self.nacos.switches.borrow().check_times;
         if instance.health.record_outcome(outcome, check_times) {
             let endpoint = instance.endpoint.clone();

@@ -153,13 +153,15 @@ impl RegistryContext {
     }
 
     pub(super) fn load_cluster(&self, name: &ServiceName, setting: Option<&Setting>) {
-        let by_service = &mut self.nacos.services.borrow_mut().clusters;
-        let clusters = by_service
-            .entry(ServiceName::parse(&name.data_id))
-            .or_default();
+        let service = ServiceName::parse(&name.data_id);
+        let mut services = self.nacos.services.borrow_mut();
+        let clusters = services.clusters.entry(service.clone()).or_default();
         match store::parse_setting(name, store::setting_value(setting)) {
             Some(settings) => clusters.insert(name.instance_id.clone(), settings),
             None => clusters.remove(&name.instance_id),
         };
+
+        drop(services);
+        self.reset_unchecked_health(&service, &name.instance_id);
     }
 }
