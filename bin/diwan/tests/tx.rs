@@ -388,7 +388,7 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
     assert_eq!(console(delete, &format!("{query}&branchId=7")).0, 409);
     assert_eq!(console(delete, &branch_query), finished);
     let ended = coordinator.wait_for_output(&["show", &id], |output| output.contains("duration"));
-    assert!(ended.contains("Rollbacked"), "{ended}");
+    assert!(ended.contains("Finished"), "{ended}");
 
     // In an undecided transaction, a branch cannot be deleted, but single row locks can.
     let id = client.begin("another");

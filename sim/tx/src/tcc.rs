@@ -90,6 +90,7 @@ impl Simulation {
             client: "bank:10.0.0.1:4000".into(),
             lock_key: String::new(),
             application_data: encode_branch_data(account, cents),
+            ..Register::default()
         };
         let xid = tcc.xid.clone();
 

@@ -88,6 +88,11 @@ pub struct Branch {
     pub lock_key: String,
     /// The application's data.
     pub data: String,
+    /// The result of the last phase-two call. Empty if the branch has not been called, or if the
+    /// call succeeded.
+    pub last_response: String,
+    /// Whether the coordinator no longer calls the branch.
+    pub finished: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -112,6 +117,9 @@ pub struct DecisionQuery {
     pub resource: String,
     /// The row that `unlock` releases, as `table:key`.
     pub row: String,
+    /// Applies `commit`, `rollback` or `forget` although only a part of the transaction may take
+    /// effect. Without it, such a decision is rejected with 409.
+    pub allow_partial: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -160,4 +168,32 @@ pub struct LockQuery {
     pub key: Option<String>,
     /// Selects the locks of a transaction.
     pub xid: Option<String>,
+}
+
+/// A row whose global lock transactions have competed for.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ContendedRow {
+    pub resource: String,
+    /// The row, as `table:key`.
+    pub row: String,
+    /// The number of requests that found the row locked.
+    pub conflicts: u64,
+    /// The number of those requests that were rejected. A client may repeat a rejected request.
+    pub rejections: u64,
+    /// The total time for which requests have waited for the row.
+    pub waited_ms: u64,
+    /// The time since the last conflict.
+    pub idle_ms: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ContendedRowList {
+    /// The rows with the most conflicts first.
+    pub rows: Vec<ContendedRow>,
+    pub more: bool,
+    pub total: Option<usize>,
 }

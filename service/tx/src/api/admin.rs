@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::time::Duration;
 
 use axum::{Json, Router};
 use diwan_core_cold::ColdSort as _;
@@ -9,21 +10,26 @@ use diwan_storage_archive::{Archive, ArchiveError, Record};
 use diwan_wire_admin::routes::tx as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::tx::{
-    self as api, Branches, DecisionQuery, DecisionResult, LockList, LockQuery, RowLock,
-    Transaction, TransactionList, TransactionQuery,
+    self as api, Branches, ContendedRow, ContendedRowList, DecisionQuery, DecisionResult, LockList,
+    LockQuery, RowLock, Transaction, TransactionList, TransactionQuery,
 };
 use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
-use diwan_wire_seata::GlobalStatus;
+use diwan_wire_seata::{BranchStatus, GlobalStatus};
 use prost::Message as _;
+use tokio::time::Instant;
 
 use super::Handle;
-use super::peers::PeerResponse;
+use super::peers::{PeerOperation, PeerResponse};
 use super::queue::ReplyTo;
-use crate::state::{Branch, CommandResult, Coordinator, Decision, Global, Kind, Operate};
+use crate::state::{
+    Branch, CommandResult, Coordinator, Decision, Global, Kind, Operate, is_stopped,
+};
 
 /// A transaction is listed as stuck after this many failed attempts to finish it.
 const STUCK_TRIES: u32 = 3;
 const DEFAULT_LIMIT: usize = 100;
+/// Timeout for querying the leader's statistics.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn is_stuck(global: &Global) -> bool {
     global.is_stuck() || global.failed_rounds >= STUCK_TRIES
@@ -61,8 +67,23 @@ fn describe_transaction(global: &Global, now_us: u64, date_ms: u64) -> Transacti
         tries: global.failed_rounds,
         next_try_ms: (global.due_us > 0).then_some(next_try_ms),
         stuck: is_stuck(global),
-        trouble: global.last_error.to_string(),
+        trouble: describe_trouble(global),
         ended_ms: None,
+    }
+}
+
+/// Returns the last failure, or else the operator's command that holds the transaction up.
+fn describe_trouble(global: &Global) -> String {
+    let mut branches = global.branches.iter();
+    let stopped_branch = branches.find(|branch| branch.status == BranchStatus::StopRetry);
+    if !global.last_error.is_empty() {
+        global.last_error.to_string()
+    } else if is_stopped(global.status) {
+        "an operator has stopped the transaction".to_owned()
+    } else if let Some(branch) = stopped_branch {
+        format!("an operator has stopped branch {}", branch.id)
+    } else {
+        String::new()
     }
 }
 
@@ -85,22 +106,25 @@ fn describe_ended(global: &Global, log_ms: u64, date_ms: Option<u64>) -> Transac
 
 /// Adds the branches, the finished ones first.
 fn with_branches(global: &Global, transaction: Transaction) -> Transaction {
-    let describe_branch = |branch: &Branch| api::Branch {
+    let describe_branch = |branch: &Branch, finished| api::Branch {
         id: branch.id,
         id_text: branch.id.to_string(),
         kind: branch.branch_type.name().to_owned(),
-        status: branch.status.name().to_owned(),
+        status: branch.shown_status().name().to_owned(),
         resource: branch.resource.to_string(),
         client: branch.client.to_string(),
         lock_key: branch.lock_key.to_string(),
         data: branch.application_data.to_string(),
+        last_response: branch.last_response.to_string(),
+        finished,
     };
 
-    let branches = global
-        .finished_branches
-        .iter()
-        .chain(&global.branches)
-        .map(describe_branch);
+    let has_ended = transaction.ended_ms.is_some();
+    let finished = global.finished_branches.iter();
+    let unfinished = global.branches.iter();
+    let branches = finished
+        .map(|branch| describe_branch(branch, true))
+        .chain(unfinished.map(|branch| describe_branch(branch, has_ended)));
     Transaction {
         branches: Branches::List(branches.collect()),
         ..transaction
@@ -275,6 +299,7 @@ async fn apply_decision(handle: Handle, call: ApiRequest) -> Reply<DecisionResul
         branch: target.branch.unwrap_or_default(),
         resource: target.resource,
         row: target.row,
+        allow_partial: target.allow_partial,
     };
 
     let status = handle.submit_decision(operate).await?.map(str::to_owned);
@@ -342,6 +367,44 @@ async fn list_locks(handle: Handle, call: ApiRequest) -> Reply<LockList> {
     }))
 }
 
+/// Lists the rows with the most lock conflicts. Only the leader counts them.
+async fn list_contended_rows(handle: Handle, call: ApiRequest) -> Reply<ContendedRowList> {
+    let query = call
+        .list_query()?
+        .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
+
+    let leader = handle.leadership.borrow().leader.clone();
+    let rows = match (&handle.nodes, leader) {
+        (Some(nodes), Some(leader)) if leader != nodes.name => {
+            let request = PeerOperation::Contention(true).into();
+            let response = nodes.query(&leader, &request, LEADER_TIMEOUT).await;
+            let no_response = || format!("the coordinator's leader {leader} did not respond");
+            response
+                .ok_or_else(|| ApiError::unavailable(no_response()))?
+                .contended_rows
+        }
+        _ => handle.contention.lock().rows(Instant::now()),
+    };
+
+    let matches = rows
+        .into_iter()
+        .filter(|row| query.matches(&row.row) || query.matches(&row.resource))
+        .map(|row| ContendedRow {
+            resource: row.resource,
+            row: row.row,
+            conflicts: row.counts.conflicts,
+            rejections: row.counts.rejections,
+            waited_ms: row.counts.waited_us / 1_000,
+            idle_ms: row.idle_ms,
+        });
+    let page = query.page(matches.collect());
+    Ok(Json(ContendedRowList {
+        rows: page.items,
+        more: page.more,
+        total: page.total,
+    }))
+}
+
 /// Reason why an operation that was submitted on this node has no result.
 #[derive(Debug, thiserror::Error)]
 enum OperationError {
@@ -362,6 +425,7 @@ impl Handle {
             .bind(routes::GET_TRANSACTION, get_transaction)
             .bind(routes::APPLY_DECISION, apply_decision)
             .bind(routes::LIST_LOCKS, list_locks)
+            .bind(routes::LIST_CONTENDED_ROWS, list_contended_rows)
             .into_router()
     }
 

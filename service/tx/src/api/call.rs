@@ -1,4 +1,4 @@
-//! Client connections, the resources that they serve, and phase-two calls in flight.
+//! A client connection and its phase-two calls in flight.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,12 +10,13 @@ use diwan_core_net::{CloseReason, Connection};
 use diwan_wire_seata::body::{self, BodyEncoding};
 use diwan_wire_seata::frame::Kind;
 use diwan_wire_seata::{
-    BranchEndRequest, BranchEndResponse, BranchStatus, BranchType, IdentifyRequest, Message,
+    BranchEndRequest, BranchEndResponse, BranchStatus, IdentifyRequest, Message,
 };
 use tokio::time::Instant;
 
 use super::connections::BegunTransactions;
 use super::queue::RequestQueue;
+use super::versions::ClientVersion;
 
 /// Timeout of a call to a resource manager. A timed-out call is retried later, possibly on another
 /// connection.
@@ -27,8 +28,24 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before a connection is closed in place of a response.
 const CLOSE_DELAY: Duration = Duration::from_secs(1);
 
-/// Result of a phase-two call: the branch status, or the reason why there is none.
-pub(super) type CallResult = Result<BranchStatus, String>;
+/// Result of a phase-two call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct CallResult {
+    /// The status that the resource manager returned, or `None` if there was no response.
+    pub(super) status: Option<BranchStatus>,
+    /// The reason of a failure, for operators.
+    pub(super) reason: String,
+}
+
+impl CallResult {
+    pub(super) fn no_response(reason: String) -> Self {
+        Self {
+            status: None,
+            reason,
+        }
+    }
+}
+
 type CallCallback = Box<dyn FnOnce(CallResult)>;
 
 struct PendingCall {
@@ -39,6 +56,8 @@ struct PendingCall {
 
 /// A client connection and its registration.
 pub(super) struct Channel {
+    /// Number of the connection, which this node does not reuse after a restart.
+    id: u64,
     pub(super) connection: Rc<Connection>,
     /// Encoding of the client's last message, which is also used for calls to the client.
     pub(super) encoding: Cell<BodyEncoding>,
@@ -94,11 +113,13 @@ pub(super) struct Client {
     pub(super) group: String,
     /// Client ID, as `application:ip:port`.
     pub(super) id: String,
+    pub(super) version: ClientVersion,
 }
 
 impl Channel {
-    pub(super) fn new(connection: Rc<Connection>) -> Rc<Self> {
+    pub(super) fn new(id: u64, connection: Rc<Connection>) -> Rc<Self> {
         Rc::new(Self {
+            id,
             connection,
             encoding: Cell::new(BodyEncoding::DEFAULT),
             client: RefCell::default(),
@@ -110,6 +131,10 @@ impl Channel {
             pending_requests: Cell::new(0),
             is_silent: Cell::new(false),
         })
+    }
+
+    pub(super) fn id(&self) -> u64 {
+        self.id
     }
 
     /// Closes the connection after [`CLOSE_DELAY`]. The delay lets the client's other requests
@@ -130,6 +155,7 @@ impl Channel {
             application: identity.application_id,
             group: identity.transaction_group,
             id,
+            version: ClientVersion::parse(&identity.version),
         });
     }
 
@@ -184,15 +210,25 @@ impl Channel {
         ended: &BranchEndResponse,
         queue: &RequestQueue,
     ) {
+        self.is_silent.set(false);
         let pending = self.pending.borrow_mut().remove(&id);
         let Some(pending) = pending.filter(|pending| pending.branch == ended.branch_id) else {
-            // The response is late or matches no call.
+            // The response is late or matches no call. An XA branch would not repeat it.
+            if ended.outcome.failure.is_none() && !self.client().version.hides_unknown_xa_branch() {
+                queue.confirmations.add(ended.branch_id, ended.status);
+            }
             return queue.count_malformed();
         };
-        self.is_silent.set(false);
+
         (pending.done)(match &ended.outcome.failure {
-            None => Ok(ended.status),
-            Some(reason) => Err(format!("the resource manager returned an error: {reason}")),
+            None => CallResult {
+                status: Some(ended.status),
+                reason: String::new(),
+            },
+            Some(reason) => CallResult {
+                status: Some(BranchStatus::Unknown),
+                reason: format!("the resource manager returned an error: {reason:.500}"),
+            },
         });
     }
 
@@ -209,10 +245,18 @@ impl Channel {
             let expired = first.remove();
             drop(pending);
             self.is_silent.set(true);
-            (expired.done)(Err(format!(
+            (expired.done)(CallResult::no_response(format!(
                 "the resource manager did not respond within {CALL_TIMEOUT:?}"
             )));
         }
+    }
+
+    /// Returns whether the client has registered a resource. Clients register a comma-separated
+    /// list, so an ID that contains commas was registered as several parts.
+    pub(super) fn serves(&self, resource: &str) -> bool {
+        let registered = self.resources.borrow();
+        let mut parts = resource.split(',').filter(|part| !part.is_empty());
+        parts.all(|part| registered.iter().any(|candidate| **candidate == *part))
     }
 
     /// Returns whether the client is waiting for a response.
@@ -228,129 +272,9 @@ impl Channel {
     pub(super) fn on_closed(self: &Rc<Self>, queue: &RequestQueue) {
         queue.remove_resources(self);
         for (_, pending) in std::mem::take(&mut *self.pending.borrow_mut()) {
-            (pending.done)(Err(
-                "the connection to the resource manager was closed".into()
+            (pending.done)(CallResult::no_response(
+                "the connection to the resource manager was closed".into(),
             ));
         }
-    }
-}
-
-/// Connections of resource managers, by resource ID.
-#[derive(Default)]
-pub(super) struct ResourceChannels {
-    by_resource: RefCell<BTreeMap<Rc<str>, Vec<Rc<Channel>>>>,
-}
-
-impl ResourceChannels {
-    pub(super) fn register(&self, channel: &Rc<Channel>, resources: &[Rc<str>]) {
-        for resource in resources {
-            let mut registered = channel.resources.borrow_mut();
-            if !registered.contains(resource) {
-                registered.push(resource.clone());
-                let mut by_resource = self.by_resource.borrow_mut();
-                by_resource
-                    .entry(resource.clone())
-                    .or_default()
-                    .push(channel.clone());
-            }
-        }
-    }
-
-    pub(super) fn unregister(&self, channel: &Rc<Channel>) {
-        for resource in std::mem::take(&mut *channel.resources.borrow_mut()) {
-            let mut by_resource = self.by_resource.borrow_mut();
-            let Some(channels) = by_resource.get_mut(&resource) else {
-                continue;
-            };
-            channels.retain(|existing| !Rc::ptr_eq(existing, channel));
-            if channels.is_empty() {
-                by_resource.remove(&resource);
-            }
-        }
-    }
-
-    /// Returns one connection for each resource.
-    pub(super) fn one_channel_per_resource(&self) -> Vec<(Rc<str>, Rc<Channel>)> {
-        let by_resource = self.by_resource.borrow();
-        let pairs = by_resource
-            .iter()
-            .filter_map(|(resource, channels)| Some((resource.clone(), channels.last()?.clone())));
-        pairs.collect()
-    }
-
-    /// Selects the connection for a branch's phase-two call.
-    ///
-    /// Responsive connections are preferred. Among them the order is: the branch's own client, the
-    /// same application on the same host, the same application, and for AT any client of the
-    /// database.
-    ///
-    /// Source:
-    /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/ChannelManager.java
-    /// (`getChannel`).
-    pub(super) fn select_channel(
-        &self,
-        end: &BranchEndRequest,
-        client: &str,
-    ) -> Option<Rc<Channel>> {
-        let by_resource = self.by_resource.borrow();
-        // Clients register resources as a comma-separated list, so an ID that contains commas was
-        // registered as several parts.
-        let (first_part, other_parts) = if by_resource.contains_key(&*end.resource_id) {
-            (&*end.resource_id, None)
-        } else {
-            match end.resource_id.split_once(',') {
-                Some((first_part, other_parts)) => (first_part, Some(other_parts)),
-                None => return None,
-            }
-        };
-
-        let has_all_parts = |channel: &Rc<Channel>| {
-            let registered = channel.resources.borrow();
-            let mut parts = other_parts
-                .into_iter()
-                .flat_map(|other_parts| other_parts.split(','));
-            parts.all(|part| {
-                part.is_empty() || registered.iter().any(|candidate| **candidate == *part)
-            })
-        };
-        let channels = by_resource
-            .get(first_part)?
-            .iter()
-            .filter(|candidate| has_all_parts(candidate));
-        let channels: Vec<&Rc<Channel>> = channels.collect();
-
-        // Any client of the saga's resource can continue it, so take the latest responsive one.
-        if end.branch_type == BranchType::Saga {
-            let responsive = channels.iter().rfind(|channel| !channel.is_silent());
-            return responsive.or(channels.last()).copied().cloned();
-        }
-
-        // A client's ID is `application:ip:port`.
-        let mut parts = client.splitn(2, ':');
-        let application = parts.next().unwrap_or_default();
-        let address = parts.next().unwrap_or_default();
-        let ip = address.rsplit_once(':').map_or("", |(ip, _)| ip);
-
-        let rank = |channel: &Rc<Channel>| {
-            let is_same_application = channel.client.borrow().application == application;
-            let remote = channel.connection.remote();
-            if is_same_application && remote.to_string() == address {
-                Some(3)
-            } else if is_same_application && remote.ip().to_string() == ip.trim_matches(['[', ']'])
-            {
-                Some(2)
-            } else if is_same_application {
-                Some(1)
-            } else {
-                (end.branch_type == BranchType::At).then_some(0)
-            }
-        };
-
-        let ranked = channels
-            .into_iter()
-            .filter_map(|channel| Some(((!channel.is_silent(), rank(channel)?), channel)));
-        ranked
-            .max_by_key(|(rank, _)| *rank)
-            .map(|(_, channel)| channel.clone())
     }
 }

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use diwan_core_net::Connection;
 use diwan_core_rollout::APPLICATION_LABEL;
 use diwan_service_role::ConnectionQuery;
 use diwan_storage_service_host::wait_for_barriers;
@@ -70,13 +71,21 @@ impl BegunTransactions {
 }
 
 impl OpenChannels {
-    /// Adds a connection, and returns its ID.
-    pub(super) fn insert(&self, channel: Rc<Channel>, opened_ms: u64) -> u64 {
-        let id = self.last_id.get() + 1;
+    /// Adds a connection. Its ID starts from the date, so that a restarted node does not reuse it.
+    pub(super) fn open(&self, connection: Rc<Connection>, opened_ms: u64) -> Rc<Channel> {
+        let id = (self.last_id.get() + 1).max(opened_ms << 16);
         self.last_id.set(id);
-        let open = OpenChannel { channel, opened_ms };
+        let channel = Channel::new(id, connection);
+        let open = OpenChannel {
+            channel: channel.clone(),
+            opened_ms,
+        };
         self.by_id.borrow_mut().insert(id, open);
-        id
+        channel
+    }
+
+    pub(super) fn get(&self, id: u64) -> Option<Rc<Channel>> {
+        Some(self.by_id.borrow().get(&id)?.channel.clone())
     }
 
     pub(super) fn remove(&self, id: u64) {

@@ -281,7 +281,7 @@ fn session_json(global: &Global, with_branches: bool) -> Value {
             "branchId": entry.id.to_string(),
             "resourceId": &*entry.resource,
             "branchType": entry.branch_type.name(),
-            "status": entry.status.byte(),
+            "status": entry.shown_status().byte(),
             "clientId": &*entry.client,
             "applicationData": entry.application_data,
         })
@@ -374,6 +374,18 @@ struct XidQuery {
     table_name: String,
     #[serde(default)]
     pk: String,
+    /// Set by the routes that delete by force, which override the check of the other branches.
+    #[serde(skip)]
+    is_forced: bool,
+}
+
+impl XidQuery {
+    fn forced(self) -> Self {
+        Self {
+            is_forced: true,
+            ..self
+        }
+    }
 }
 
 async fn retry_transaction(
@@ -432,14 +444,14 @@ async fn force_delete_transaction(
     State(console): State<Console>,
     Query(query): Query<XidQuery>,
 ) -> Response {
-    apply_decision(&console, &query, Decision::Forget, |_| true).await
+    apply_decision(&console, &query.forced(), Decision::Forget, |_| true).await
 }
 
 async fn force_delete_branch(
     State(console): State<Console>,
     Query(query): Query<XidQuery>,
 ) -> Response {
-    apply_decision(&console, &query, Decision::ForgetBranch, |_| true).await
+    apply_decision(&console, &query.forced(), Decision::ForgetBranch, |_| true).await
 }
 
 async fn stop_branch(State(console): State<Console>, Query(query): Query<XidQuery>) -> Response {
@@ -502,6 +514,7 @@ async fn apply_decision(
         transaction: id,
         decision: decision as u32,
         branch: query.branch_id,
+        allow_partial: query.is_forced,
         ..Operate::default()
     };
     if decision == Decision::FreeRow {

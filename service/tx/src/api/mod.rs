@@ -5,10 +5,17 @@ mod admin;
 mod call;
 mod connections;
 mod console;
+mod contention;
+mod delivery;
+mod lock_queue;
 mod peers;
 mod queue;
 mod request;
+mod resources;
+mod routing;
 mod session;
+mod undo_logs;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,11 +34,11 @@ use diwan_storage_service_host::{Barrier, Proposer};
 use diwan_wire_seata::GlobalStatus;
 use diwan_wire_seata::frame::MAGIC;
 use parking_lot::Mutex;
-use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
 use crate::state::{SharedCoordinator, Signal};
-use peers::{PeerOperation, PeerRequest, PeerResponse, Ports};
+use contention::Contention;
+use peers::{PeerOperation, Ports};
 use queue::RequestQueue;
 
 /// Timeout for querying another node's addresses. A node that does not respond is omitted from the
@@ -63,6 +70,12 @@ pub struct Options {
     /// Timeout for requests that have no safe error response, such as a commit. See
     /// [`DECISION_TIMEOUT`].
     pub decision_timeout: Duration,
+    /// Maximum total time for which a transaction's branches wait for global row locks.
+    pub lock_wait: Duration,
+    /// Maximum number of rows that a branch may lock.
+    pub branch_rows_max: u32,
+    /// Age in days at which the undo logs of finished transactions are deleted.
+    pub undo_log_days: u16,
 }
 
 /// Returns the default server options. Clients send a heartbeat every 5 s, and a connection is
@@ -82,6 +95,7 @@ pub fn server_options() -> ServerOptions {
 /// timeout of Seata clients.
 pub const DECISION_TIMEOUT: Duration = Duration::from_secs(25);
 
+pub use contention::ConflictCounts;
 pub use peers::{ClusterNodes, TX_CLASS};
 
 /// The current leader and its epoch.
@@ -106,6 +120,8 @@ pub struct Status {
     pub stuck: u64,
     /// Number of locked rows.
     pub locked_rows: u64,
+    /// Lock conflicts that this process has handled as the leader.
+    pub lock_conflicts: ConflictCounts,
 }
 
 type Task = Box<dyn FnOnce(&Rc<RequestQueue>) + Send>;
@@ -122,6 +138,7 @@ pub struct Handle {
     ports: Ports,
     nodes: Option<ClusterNodes>,
     leadership: watch::Receiver<Leadership>,
+    contention: Arc<Mutex<Contention>>,
 }
 
 impl Handle {
@@ -137,14 +154,8 @@ impl Handle {
         if let Some(nodes) = &self.nodes {
             let peer_names = nodes.voters.borrow().clone();
             for peer in peer_names.into_iter().filter(|peer| *peer != nodes.name) {
-                let request = PeerRequest {
-                    kind: Some(PeerOperation::Ports(true)),
-                };
-
-                let response_future = nodes.caller.request(&peer, request.encode_to_vec().into());
-                let response = tokio::time::timeout(PORTS_TIMEOUT, response_future).await;
-                let response = response.ok().and_then(Result::ok);
-                let response = response.and_then(|content| PeerResponse::decode(&content[..]).ok());
+                let request = PeerOperation::Ports(true).into();
+                let response = nodes.query(&peer, &request, PORTS_TIMEOUT).await;
                 members.extend(response.and_then(|response| Some((peer, response.ports?))));
             }
         }
@@ -178,6 +189,7 @@ impl Handle {
                 .filter(|(_, count)| *count > 0)
                 .collect(),
             locked_rows: state.locked_rows() as u64,
+            lock_conflicts: self.contention.lock().total,
             ..Status::default()
         };
 
@@ -232,9 +244,11 @@ pub fn start_coordinator(options: Options) -> io::Result<Handle> {
     };
 
     let (leadership, leadership_receiver) = watch::channel(Leadership::default());
+    let contention = Arc::<Mutex<Contention>>::default();
     let protocol: Arc<dyn Protocol> = Arc::new(SeataProtocol {
         startup: Mutex::new(Some((options, task_receiver, leadership))),
         tasks: tasks.clone(),
+        contention: contention.clone(),
     });
     let server = Server::start(listen, vec![protocol], server)?;
 
@@ -248,6 +262,7 @@ pub fn start_coordinator(options: Options) -> io::Result<Handle> {
         ports,
         nodes,
         leadership: leadership_receiver,
+        contention,
     })
 }
 
@@ -260,6 +275,7 @@ type WorkerStartup = (
 struct SeataProtocol {
     startup: Mutex<Option<WorkerStartup>>,
     tasks: mpsc::UnboundedSender<Task>,
+    contention: Arc<Mutex<Contention>>,
 }
 
 impl Protocol for SeataProtocol {
@@ -279,7 +295,12 @@ impl Protocol for SeataProtocol {
 
         // There is only one worker, so this runs once.
         let queue = startup.map(|(options, task_receiver, leadership)| {
-            let (queue, signals) = RequestQueue::new(options, self.tasks.clone(), leadership);
+            let (queue, signals) = RequestQueue::new(
+                options,
+                self.tasks.clone(),
+                leadership,
+                self.contention.clone(),
+            );
             tokio::task::spawn_local(queue.clone().run(task_receiver, signals));
             queue
         });

@@ -2,7 +2,7 @@
 //! loop are proposed as one batch.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,26 @@ use bytes::Bytes;
 use diwan_storage_service_host::{
     AttemptError, Barrier, Batch, Batcher, CallError, Leader, Proposer, Service as _,
 };
-use diwan_wire_seata::{BranchEndRequest, BranchType, ExceptionCode, GlobalStatus, Message};
+use diwan_wire_seata::{BranchType, ExceptionCode, GlobalStatus};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-use super::call::{CallResult, Channel, ResourceChannels};
+use super::call::Channel;
 use super::connections::OpenChannels;
+use super::contention::{Conflict, Contention};
+use super::delivery::Confirmations;
+use super::lock_queue::{Departure, LeaderView, LockQueue};
 use super::peers::{
     self, BranchCall, PeerOperation, PeerRequest, PeerResponse, Ports, ReadQuery, Reply,
 };
-use super::request::{Rejection, Responder, ResponseKind, to_seata_response};
-use super::{Leadership, Options, Task};
+use super::request::{Rejection, Responder, ResponseKind};
+use super::resources::ResourceChannels;
+use super::{Leadership, Options, Task, undo_logs};
 use crate::state::{
-    CommandResult, Coordinator, Effect, Ended, Global, Kind, Operation, SharedCoordinator, Signal,
+    CommandResult, Coordinator, Effect, Global, Kind, Operation, Register, SharedCoordinator,
+    Signal,
 };
 
 /// How long to retry while there is no leader. Clients give up after 30 s.
@@ -33,15 +39,6 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Interval between checks for due timeouts and retries.
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// Delay before resource managers are first told to delete old undo logs. The request is then
-/// repeated daily, for logs older than `UNDO_LOG_DAYS`.
-///
-/// Source:
-/// apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/DefaultCoordinator.java
-/// (`undoLogDelete`).
-const FIRST_UNDO_LOG_DELETE_DELAY: Duration = Duration::from_secs(3 * 60);
-const UNDO_LOG_DELETE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
-const UNDO_LOG_DAYS: i16 = 7;
 /// Maximum number of pending requests. Further requests are rejected.
 const REQUESTS_MAX: usize = 100_000;
 
@@ -60,6 +57,10 @@ pub(super) enum ReplyTo {
 pub(super) struct PendingRequest {
     reply_to: ReplyTo,
     deadline: Instant,
+    /// Whether a branch registration may wait for its row locks.
+    may_wait: bool,
+    /// End of that wait, from the time at which it has started.
+    lock_deadline: Option<Instant>,
 }
 
 /// Result of a proposal or of a read barrier.
@@ -71,14 +72,20 @@ enum LogReply {
 pub(super) struct RequestQueue {
     pub(super) shared: SharedCoordinator,
     propose: Arc<dyn Proposer>,
-    barrier: Arc<dyn Barrier>,
+    pub(super) barrier: Arc<dyn Barrier>,
     decision_timeout: Duration,
-    nodes: Option<peers::ClusterNodes>,
+    /// Maximum number of rows that a branch may lock.
+    pub(super) branch_rows_max: u32,
+    undo_log_days: u16,
+    pub(super) nodes: Option<peers::ClusterNodes>,
     tasks: mpsc::UnboundedSender<Task>,
     /// Prefix of the XIDs that this node creates.
     pub(super) label: String,
     pub(super) channels: OpenChannels,
-    resources: ResourceChannels,
+    pub(super) resources: ResourceChannels,
+    pub(super) confirmations: Confirmations,
+    lock_queue: RefCell<LockQueue<PendingRequest>>,
+    pub(super) contention: Arc<Mutex<Contention>>,
     is_leader: Cell<bool>,
     leadership: watch::Sender<Leadership>,
     /// Advertised addresses of this node.
@@ -90,9 +97,9 @@ pub(super) struct RequestQueue {
     proposed: RefCell<HashMap<u64, Batch<Coordinator, PendingRequest>>>,
     reads_at_barrier: RefCell<HashMap<u64, Vec<(ReadQuery, PendingRequest)>>>,
     /// Commit and rollback requests that wait for the first round of phase two, by transaction.
-    waiting: RefCell<HashMap<i64, Vec<(Operation, PendingRequest)>>>,
-    /// Transactions whose commit or rollback is being written to the log.
-    deciding: RefCell<HashSet<i64>>,
+    waiting: RefCell<HashMap<i64, Vec<(Operation, PendingRequest, CommandResult)>>>,
+    /// Transactions whose decision is being written to the log, and whether it is a commit.
+    deciding: RefCell<HashMap<i64, bool>>,
     /// Transactions in `deciding` that settled before the result of their proposal arrived.
     settled: RefCell<HashMap<i64, GlobalStatus>>,
     /// Number of pending requests.
@@ -106,17 +113,23 @@ impl RequestQueue {
         options: Options,
         tasks: mpsc::UnboundedSender<Task>,
         leadership: watch::Sender<Leadership>,
+        contention: Arc<Mutex<Contention>>,
     ) -> (Rc<Self>, mpsc::UnboundedReceiver<Signal>) {
         let queue = Rc::new(Self {
             shared: options.shared,
             propose: options.propose,
             barrier: options.barrier,
             decision_timeout: options.decision_timeout,
+            branch_rows_max: options.branch_rows_max,
+            undo_log_days: options.undo_log_days,
             nodes: options.nodes,
             tasks,
             label: format!("{}:", options.advertise),
             channels: OpenChannels::default(),
             resources: ResourceChannels::default(),
+            confirmations: Confirmations::default(),
+            lock_queue: RefCell::new(LockQueue::new(options.lock_wait)),
+            contention,
             is_leader: Cell::new(false),
             leadership,
             ports: Ports {
@@ -147,12 +160,13 @@ impl RequestQueue {
     ) {
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut undo_log_interval = tokio::time::interval_at(
-            Instant::now() + FIRST_UNDO_LOG_DELETE_DELAY,
-            UNDO_LOG_DELETE_INTERVAL,
-        );
+        let cleanup = undo_logs::delete_periodically(Rc::downgrade(&self), self.undo_log_days);
+        tokio::task::spawn_local(cleanup);
 
         loop {
+            let lock_deadline = self.lock_queue.borrow().next_deadline();
+            let lock_timeout = async move { tokio::time::sleep_until(lock_deadline?).await.into() };
+
             tokio::select! {
                 biased;
                 // Handle the log's signals before the results of proposals.
@@ -172,22 +186,14 @@ impl RequestQueue {
                 }
                 () = self.flush_needed.notified() => self.flush(),
                 _ = tick.tick() => self.propose_tick_if_due(),
-                _ = undo_log_interval.tick() => self.delete_undo_logs(),
+                Some(()) = lock_timeout => self.flush(),
             }
         }
     }
 
-    /// Tells the resource managers on this node to delete old undo logs. Those that are not
-    /// databases ignore the message.
-    fn delete_undo_logs(&self) {
-        for (resource, channel) in self.resources.one_channel_per_resource() {
-            let message = Message::UndoLogDelete {
-                branch_type: BranchType::At,
-                resource_id: resource.to_string(),
-                save_days: UNDO_LOG_DAYS,
-            };
-            channel.send_oneway(&message);
-        }
+    /// Returns this node's name, which is empty on a standalone node.
+    pub(super) fn node_name(&self) -> &str {
+        self.nodes.as_ref().map_or("", |nodes| &nodes.name)
     }
 
     pub(super) fn count_malformed(&self) {
@@ -196,8 +202,24 @@ impl RequestQueue {
 
     /// Submits an operation, forwarding it if this node is not the leader.
     pub(super) fn submit(self: &Rc<Self>, operation: Operation, reply_to: ReplyTo) {
+        self.submit_with_lock_wait(operation, reply_to, false);
+    }
+
+    /// Submits an operation that, if it registers a branch, may wait for its row locks.
+    pub(super) fn submit_with_lock_wait(
+        self: &Rc<Self>,
+        operation: Operation,
+        reply_to: ReplyTo,
+        may_wait: bool,
+    ) {
         if let Some(request) = self.admit(reply_to) {
-            self.dispatch(operation, request);
+            self.dispatch(
+                operation,
+                PendingRequest {
+                    may_wait,
+                    ..request
+                },
+            );
         }
     }
 
@@ -219,19 +241,71 @@ impl RequestQueue {
             }
             _ => SUBMIT_TIMEOUT,
         };
-        let deadline = Instant::now() + timeout;
-        Some(PendingRequest { reply_to, deadline })
+        Some(PendingRequest {
+            reply_to,
+            deadline: Instant::now() + timeout,
+            may_wait: false,
+            lock_deadline: None,
+        })
     }
 
     fn dispatch(self: &Rc<Self>, operation: Operation, request: PendingRequest) {
-        if self.is_leader.get() {
-            if let Some(Kind::Commit(id) | Kind::Rollback(id)) = &operation.kind {
-                self.deciding.borrow_mut().insert(*id);
+        if !self.is_leader.get() {
+            return self.forward(PeerOperation::Operation(operation), request);
+        }
+
+        self.flush_needed.notify_one();
+        match operation.kind {
+            Some(Kind::Register(register)) if takes_locks(&register) => {
+                return self.queue_for_locks(register, request);
             }
-            self.batcher.borrow_mut().push([operation], request);
-            self.flush_needed.notify_one();
-        } else {
-            self.forward(PeerOperation::Operation(operation), request);
+            Some(Kind::Commit(id)) => drop(self.deciding.borrow_mut().insert(id, true)),
+            Some(Kind::Rollback(id)) => drop(self.deciding.borrow_mut().insert(id, false)),
+            _ => {}
+        }
+        self.batcher.borrow_mut().push([operation], request);
+    }
+
+    fn queue_for_locks(&self, register: Register, mut request: PendingRequest) {
+        let mut lock_queue = self.lock_queue.borrow_mut();
+        let now = Instant::now();
+        let deadline = *request.lock_deadline.get_or_insert_with(|| {
+            if request.may_wait {
+                lock_queue.deadline_for(register.transaction, now)
+            } else {
+                now
+            }
+        });
+        lock_queue.push(register, request, deadline);
+    }
+
+    /// Adds the registrations whose rows are free to the next batch, and rejects those that cannot
+    /// wait any longer.
+    fn advance_lock_queue(&self) {
+        if self.lock_queue.borrow().is_empty() {
+            return;
+        }
+
+        let departures = {
+            let deciding = self.deciding.borrow();
+            let view = LeaderView {
+                state: &self.shared.lock(),
+                is_committing: &|id| deciding.get(&id) == Some(&true),
+                batch: self.next_batch_id.get(),
+                now: Instant::now(),
+            };
+            let mut lock_queue = self.lock_queue.borrow_mut();
+            lock_queue.advance(view, &mut self.contention.lock())
+        };
+
+        for (request, departure) in departures {
+            match departure {
+                Departure::Propose(register) => {
+                    let operation = Kind::Register(register).into();
+                    self.batcher.borrow_mut().push([operation], request);
+                }
+                Departure::Reject(result) => self.respond(request.reply_to, result),
+            }
         }
     }
 
@@ -252,9 +326,11 @@ impl RequestQueue {
     }
 
     /// Forwards a request to the leader. Requests that were already forwarded once, and the
-    /// coordinator's own operations, are rejected instead.
+    /// coordinator's own operations, are rejected instead. Only a branch's confirmation is kept,
+    /// because the next leader may not get it again.
     fn forward(self: &Rc<Self>, peer_operation: PeerOperation, request: PendingRequest) {
         match request.reply_to {
+            ReplyTo::Own if peer_operation.is_confirmation() => {}
             ReplyTo::Own | ReplyTo::Peer(_) => {
                 return self.reject(
                     request.reply_to,
@@ -271,7 +347,8 @@ impl RequestQueue {
         };
 
         let message = PeerRequest {
-            kind: Some(peer_operation.clone()),
+            may_wait: request.may_wait,
+            ..peer_operation.clone().into()
         };
         let response_future = nodes
             .caller
@@ -323,7 +400,7 @@ impl RequestQueue {
                 operation.kind,
                 Some(Kind::Begin(_) | Kind::Register(_)) | None
             ),
-            PeerOperation::Read(_) | PeerOperation::Call(_) | PeerOperation::Ports(_) => true,
+            _ => true,
         };
 
         if may_be_applied && !is_idempotent {
@@ -349,7 +426,8 @@ impl RequestQueue {
             match peer_operation {
                 PeerOperation::Operation(operation) => queue.dispatch(operation, request),
                 PeerOperation::Read(read) => queue.dispatch_read(read, request),
-                PeerOperation::Call(_) | PeerOperation::Ports(_) => {}
+                PeerOperation::Call(_) | PeerOperation::Ports(_) | PeerOperation::Contention(_) => {
+                }
             }
         });
     }
@@ -380,7 +458,7 @@ impl RequestQueue {
                     status,
                     ..CommandResult::default()
                 };
-                responder.send(to_seata_response(&shape, &result, &self.label));
+                responder.send_result(shape, &result, &self.label);
             }
         }
     }
@@ -402,13 +480,14 @@ impl RequestQueue {
                 {
                     channel.begun.borrow_mut().add(result.id, &self.shared);
                 }
-                responder.send(to_seata_response(&shape, &result, &self.label));
+                responder.send_result(shape, &result, &self.label);
             }
         }
     }
 
     /// Proposes the queued operations and starts a read barrier for the queued reads.
     fn flush(self: &Rc<Self>) {
+        self.advance_lock_queue();
         while let Some(batch) = self.batcher.borrow_mut().pop() {
             let batch_id = self.allocate_batch_id();
             let entry = Coordinator::encode(&batch.commands);
@@ -450,6 +529,13 @@ impl RequestQueue {
         &self,
         batch_id: u64,
     ) -> impl Iterator<Item = (Operation, PendingRequest)> + use<> {
+        // The batch may have released rows or started a rollback.
+        let mut lock_queue = self.lock_queue.borrow_mut();
+        lock_queue.on_batch_done(batch_id);
+        if !lock_queue.is_empty() {
+            self.flush_needed.notify_one();
+        }
+
         let batch = self.proposed.borrow_mut().remove(&batch_id);
         batch.into_iter().flat_map(|batch| {
             let requests = batch.waiters.into_iter().map(|(request, _)| request);
@@ -480,6 +566,9 @@ impl RequestQueue {
                 let may_be_applied = matches!(error, AttemptError::Unknown(_));
                 let reason = error.to_string();
                 for (operation, request) in self.take_proposed(batch_id) {
+                    if let Some(Kind::Commit(id) | Kind::Rollback(id)) = &operation.kind {
+                        self.deciding.borrow_mut().remove(id);
+                    }
                     self.retry_or_reject(
                         PeerOperation::Operation(operation),
                         request,
@@ -510,18 +599,22 @@ impl RequestQueue {
 
     fn execute_read(&self, read: &ReadQuery) -> CommandResult {
         let state = self.shared.lock();
-        match &read.rows {
-            None => CommandResult {
-                status: state.status(read.transaction).byte().into(),
-                ..CommandResult::default()
-            },
-            Some(rows) => CommandResult {
-                id: state
-                    .is_lockable(&rows.resource, &rows.lock_key, read.transaction)
-                    .into(),
-                ..CommandResult::default()
-            },
-        }
+        let Some(rows) = &read.rows else {
+            return CommandResult::with_status(state.status(read.transaction));
+        };
+
+        let mut conflicts = state.lock_conflicts(&rows.resource, &rows.lock_key, read.transaction);
+        let Some(first) = conflicts.next() else {
+            return CommandResult::with_id(1);
+        };
+        let conflict = Conflict {
+            resource: &rows.resource,
+            row: first.row,
+            waited: Duration::ZERO,
+            is_rejected: true,
+        };
+        self.contention.lock().record(&conflict, Instant::now());
+        CommandResult::with_id(0)
     }
 
     fn on_operation_result(
@@ -530,6 +623,12 @@ impl RequestQueue {
         request: PendingRequest,
         result: CommandResult,
     ) {
+        // Another registration has taken a row since the queue last saw it.
+        let is_conflict = result.code == u32::from(ExceptionCode::LockKeyConflict.byte());
+        if is_conflict && request.lock_deadline > Some(Instant::now()) {
+            return self.dispatch(operation, request);
+        }
+
         let Some(Kind::Commit(transaction) | Kind::Rollback(transaction)) = operation.kind else {
             return self.respond(request.reply_to, result);
         };
@@ -546,13 +645,13 @@ impl RequestQueue {
         }
 
         match settled {
-            Some(status) => self.respond(request.reply_to, status_result(status)),
+            Some(status) => self.respond(request.reply_to, result.settled_as(status)),
             None => {
                 let mut waiting = self.waiting.borrow_mut();
                 waiting
                     .entry(transaction)
                     .or_default()
-                    .push((operation, request));
+                    .push((operation, request, result));
             }
         }
     }
@@ -577,7 +676,7 @@ impl RequestQueue {
             let ended = record.and_then(|record| Some(Global::from_bytes(&record.value)?.0));
 
             if ended.is_some_and(|ended| ended.status == GlobalStatus::Committed) {
-                result = status_result(GlobalStatus::Committed);
+                result = CommandResult::with_status(GlobalStatus::Committed);
             }
             queue.respond(request.reply_to, result);
         });
@@ -621,7 +720,12 @@ impl RequestQueue {
 
                 // Retry the waiting requests at the new leader.
                 let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-                for (operation, request) in waiting.into_values().flatten() {
+                let decisions = waiting.into_values().flatten();
+                let registrations = self.lock_queue.borrow_mut().drain().into_iter();
+                let requests = decisions
+                    .map(|(operation, request, _)| (operation, request))
+                    .chain(registrations.map(|(it, request)| (Kind::Register(it).into(), request)));
+                for (operation, request) in requests {
                     self.retry_later(
                         PeerOperation::Operation(operation),
                         request,
@@ -642,149 +746,32 @@ impl RequestQueue {
                     commit,
                     end,
                     client,
-                } => self.call_branch(transaction, commit, end, client),
+                    connection,
+                    round,
+                } => {
+                    let call = BranchCall::new(commit, end, client);
+                    self.call_branch(transaction, call, connection, round);
+                }
                 Effect::Settled {
                     transaction,
                     status,
                 } => match self.waiting.borrow_mut().remove(&transaction) {
                     Some(requests) => {
-                        for (_, request) in requests {
-                            self.respond(request.reply_to, status_result(status));
+                        for (_, request, result) in requests {
+                            self.respond(request.reply_to, result.settled_as(status));
                         }
                     }
-                    None if self.deciding.borrow().contains(&transaction) => {
+                    None if self.deciding.borrow().contains_key(&transaction) => {
                         self.settled.borrow_mut().insert(transaction, status);
                     }
                     None => {}
                 },
                 Effect::Ended { global, status } => {
+                    self.lock_queue.borrow_mut().on_transaction_ended(global.id);
                     tracing::debug!(transaction = global.id, xid = global.xid(), %status, "transaction ended");
                 }
             }
         }
-    }
-
-    pub(super) fn select_channel(
-        &self,
-        end: &BranchEndRequest,
-        client: &str,
-    ) -> Option<Rc<Channel>> {
-        self.resources.select_channel(end, client)
-    }
-
-    /// Asks a branch to commit or roll back, through a resource manager on this node or on another,
-    /// and submits the result to the log.
-    fn call_branch(
-        self: &Rc<Self>,
-        transaction: i64,
-        commit: bool,
-        end: BranchEndRequest,
-        client: String,
-    ) {
-        let branch = end.branch_id;
-        tracing::debug!(
-            transaction,
-            branch,
-            commit,
-            "calling a branch for phase two"
-        );
-
-        let queue = self.clone();
-        let on_ended = move |result: CallResult| {
-            queue.submit_call_result(transaction, branch, commit, result);
-        };
-
-        // A responsive local connection is preferred. Otherwise the other nodes are asked in turn.
-        let local_channel = self.select_channel(&end, &client);
-        if let Some(channel) = local_channel
-            .as_ref()
-            .filter(|channel| !channel.is_silent())
-        {
-            return channel.call_branch(commit, end, Box::new(on_ended));
-        }
-
-        let queue = self.clone();
-        tokio::task::spawn_local(async move {
-            let result = queue.call_branch_via_peers(commit, &end, &client).await;
-
-            // An unresponsive local connection is the last resort.
-            if let (None, Some(local_channel)) = (&result, local_channel) {
-                return local_channel.call_branch(commit, end, Box::new(on_ended));
-            }
-            let no_resource_manager = || {
-                Err(format!(
-                    "no resource manager for {} is connected",
-                    end.resource_id
-                ))
-            };
-            on_ended(result.unwrap_or_else(no_resource_manager));
-        });
-    }
-
-    /// Offers a phase-two call to each other node in turn, and returns the first result.
-    async fn call_branch_via_peers(
-        &self,
-        commit: bool,
-        end: &BranchEndRequest,
-        client: &str,
-    ) -> Option<CallResult> {
-        let nodes = self.nodes.as_ref()?;
-        let peer_names = nodes.members.borrow().clone();
-        for peer in peer_names.iter().filter(|peer| **peer != nodes.name) {
-            let message = PeerRequest {
-                kind: Some(PeerOperation::Call(BranchCall::new(commit, end, client))),
-            };
-            let content = nodes
-                .caller
-                .request(peer, message.encode_to_vec().into())
-                .await;
-            let response = content
-                .ok()
-                .and_then(|content| PeerResponse::decode(&content[..]).ok());
-            if let Some(result) = response.and_then(PeerResponse::into_call_result) {
-                return Some(result);
-            }
-        }
-        None
-    }
-
-    fn submit_call_result(
-        self: &Rc<Self>,
-        transaction: i64,
-        branch: i64,
-        commit: bool,
-        result: CallResult,
-    ) {
-        let (status, reason) = match result {
-            Ok(status) => {
-                tracing::debug!(
-                    transaction,
-                    branch,
-                    ?status,
-                    "a branch responded to phase two"
-                );
-                (Some(status.byte().into()), String::new())
-            }
-            Err(reason) => {
-                tracing::warn!(
-                    transaction,
-                    branch,
-                    commit,
-                    reason,
-                    "a phase-two call to a branch failed"
-                );
-                (None, reason)
-            }
-        };
-
-        let ended = Kind::Ended(Ended {
-            transaction,
-            branch,
-            commit,
-            status,
-            why: reason,
-        });
-        self.submit(ended.into(), ReplyTo::Own);
     }
 
     pub(super) fn add_resources(self: &Rc<Self>, channel: &Rc<Channel>, resources: Vec<Rc<str>>) {
@@ -816,9 +803,6 @@ impl RequestQueue {
     }
 }
 
-fn status_result(status: GlobalStatus) -> CommandResult {
-    CommandResult {
-        status: status.byte().into(),
-        ..CommandResult::default()
-    }
+fn takes_locks(register: &Register) -> bool {
+    register.branch_type == u32::from(BranchType::At.byte()) && !register.lock_key.is_empty()
 }

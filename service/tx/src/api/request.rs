@@ -57,7 +57,34 @@ impl Responder {
         }
     }
 
-    pub(super) fn send(self, message: Message) {
+    /// Returns the encoding of the request.
+    fn encoding(&self) -> Option<BodyEncoding> {
+        match self {
+            Self::Here { encoding, .. } => Some(*encoding),
+            Self::Part { merged, .. } => merged.parent.borrow().as_ref()?.encoding(),
+        }
+    }
+
+    /// Returns whether a late response would delay no other request's. One of those could come from
+    /// the holder of the lock that this request waits for.
+    fn is_alone(&self) -> bool {
+        match self {
+            Self::Here { .. } => true,
+            Self::Part { merged, .. } => merged.responses.borrow().len() == 1,
+        }
+    }
+
+    /// Sends the result of an operation in the form that the client's version understands.
+    pub(super) fn send_result(self, kind: ResponseKind, result: &CommandResult, label: &str) {
+        let (Some(channel), Some(encoding)) = (self.channel(), self.encoding()) else {
+            return;
+        };
+        let response = to_seata_response(kind, result, label);
+        let version = channel.client().version;
+        self.send(version.adapt_response(response, encoding.codec, result.is_late));
+    }
+
+    fn send(self, message: Message) {
         match self {
             Self::Here {
                 channel,
@@ -193,10 +220,7 @@ impl RequestQueue {
                         }
                     };
                 }
-                (
-                    register_operation(request, &client.id),
-                    ResponseKind::Register,
-                )
+                return self.register_branch(request, client, responder);
             }
             Message::BranchReport(request) => (
                 Kind::Report(Report {
@@ -218,6 +242,28 @@ impl RequestQueue {
         };
 
         self.submit(operation.into(), ReplyTo::Client(responder, response_kind));
+    }
+
+    fn register_branch(
+        self: &Rc<Self>,
+        request: BranchRegister,
+        client: &Client,
+        responder: Responder,
+    ) {
+        let register = Kind::Register(Register {
+            transaction: transaction_id_from_xid(&request.xid),
+            branch_type: request.branch_type.byte().into(),
+            resource: request.resource_id,
+            client: client.id.clone(),
+            lock_key: request.lock_key,
+            application_data: request.application_data,
+            node: self.node_name().to_owned(),
+            connection: responder.channel().map_or(0, |channel| channel.id()),
+            rows_max: self.branch_rows_max,
+        });
+        let may_wait = responder.is_alone();
+        let reply_to = ReplyTo::Client(responder, ResponseKind::Register);
+        self.submit_with_lock_wait(register.into(), reply_to, may_wait);
     }
 
     /// Handles a client's query whether rows could be locked.
@@ -286,18 +332,7 @@ fn reject_invalid_request(
         code: ExceptionCode::FailedToAddBranch.byte().into(),
         ..CommandResult::default()
     };
-    responder.send(to_seata_response(&response_kind, &result, label));
-}
-
-fn register_operation(request: BranchRegister, client: &str) -> Kind {
-    Kind::Register(Register {
-        transaction: transaction_id_from_xid(&request.xid),
-        branch_type: request.branch_type.byte().into(),
-        resource: request.resource_id,
-        client: client.to_owned(),
-        lock_key: request.lock_key,
-        application_data: request.application_data,
-    })
+    responder.send_result(response_kind, &result, label);
 }
 
 /// Maps a status for a commit response. Clients recognize only the `TimeoutRollback...` statuses as
@@ -320,11 +355,7 @@ fn commit_response_status(status: GlobalStatus) -> GlobalStatus {
 }
 
 /// Converts the result of an operation to a Seata response.
-pub(super) fn to_seata_response(
-    response_kind: &ResponseKind,
-    result: &CommandResult,
-    label: &str,
-) -> Message {
+fn to_seata_response(response_kind: ResponseKind, result: &CommandResult, label: &str) -> Message {
     let code = u8::try_from(result.code).ok();
     let outcome = Outcome {
         failure: result.refused.clone(),

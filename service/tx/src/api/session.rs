@@ -24,7 +24,6 @@ const RESOURCES_MAX: usize = 100_000;
 pub(super) struct SeataSession {
     queue: Rc<RequestQueue>,
     channel: Rc<Channel>,
-    channel_id: u64,
 }
 
 impl SeataSession {
@@ -32,13 +31,8 @@ impl SeataSession {
         // Closing is always safe, because clients retry requests that got no response.
         connection.set_may_end_any_time();
 
-        let channel = Channel::new(connection);
-        let opened_ms = queue.shared.wall_ms();
-        Self {
-            channel_id: queue.channels.insert(channel.clone(), opened_ms),
-            queue,
-            channel,
-        }
+        let channel = queue.channels.open(connection, queue.shared.wall_ms());
+        Self { queue, channel }
     }
 
     fn respond(&self, id: i32, encoding: BodyEncoding, message: &Message) {
@@ -215,7 +209,7 @@ impl Session for SeataSession {
 
     fn closed(&mut self, reason: &CloseReason) {
         tracing::debug!(peer = %self.channel.connection.remote(), %reason, "a Seata client disconnected");
-        self.queue.channels.remove(self.channel_id);
+        self.queue.channels.remove(self.channel.id());
         self.channel.on_closed(&self.queue);
     }
 }

@@ -28,6 +28,16 @@ pub(crate) fn record_metrics(status: &Status, readings: &Readings) {
             "Rows locked by global transactions",
             status.locked_rows,
         ),
+        (
+            "lock_conflicts_total",
+            "Requests that found a row locked by another global transaction",
+            status.lock_conflicts.conflicts,
+        ),
+        (
+            "lock_rejections_total",
+            "Requests that were rejected because of a global row lock",
+            status.lock_conflicts.rejections,
+        ),
     ];
     readings.add_all("diwan_tx_", figures);
 

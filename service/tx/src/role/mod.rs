@@ -35,6 +35,9 @@ const GROUP: &str = "tx";
 /// leader may wait for one before it responds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 
+/// Maximum of `tx.lock_wait_ms`. Seata's clients give up on a request after 15 s.
+const LOCK_WAIT_MS_MAX: u64 = 10_000;
+
 /// The entry for the node's table of roles.
 pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "transaction coordinator",
@@ -63,6 +66,9 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         "registry_group",
         "registry_namespace",
         "registry_cluster",
+        "lock_wait_ms",
+        "branch_rows_max",
+        "undo_log_days",
     ],
     ..RoleDescriptor::new("tx", Tx::KEYS, parse_role_config)
 };
@@ -96,6 +102,12 @@ role_section! { tx: Tx {
     registry_namespace: String = "public".to_owned(),
     /// cluster in the registry (the value of Seata's `service.vgroupMapping.GROUP`)
     registry_cluster: String = "default".to_owned(),
+    /// total time for which a transaction may wait for global row locks, up to 10000; 0 disables waiting
+    lock_wait_ms: u64 = 300,
+    /// rows that one AT branch may lock
+    branch_rows_max: u32 = 100_000,
+    /// days after which leftover undo logs are deleted (Seata's `server.undo.logSaveDays`)
+    undo_log_days: u16 = 7,
 } }
 
 #[derive(Debug)]
@@ -114,8 +126,25 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
             table.http
         )));
     }
+    validate_limits(&table)?;
     discovery::validate_registry_names(&table)?;
     Ok(Box::new(Config { table, users }))
+}
+
+fn validate_limits(table: &Tx) -> Result<(), ConfigError> {
+    let problem = if table.lock_wait_ms > LOCK_WAIT_MS_MAX {
+        format!(
+            "tx.lock_wait_ms = {}: the maximum is {LOCK_WAIT_MS_MAX}, because clients time out",
+            table.lock_wait_ms
+        )
+    } else if table.branch_rows_max == 0 {
+        "tx.branch_rows_max must be at least 1".to_owned()
+    } else if table.undo_log_days == 0 {
+        "tx.undo_log_days must be at least 1".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError(problem))
 }
 
 impl Role for Config {
@@ -177,6 +206,9 @@ impl Config {
                 caller: node.cluster.caller(TX_CLASS, CALL_TIMEOUT),
             }),
             decision_timeout: api::DECISION_TIMEOUT,
+            lock_wait: Duration::from_millis(table.lock_wait_ms),
+            branch_rows_max: table.branch_rows_max,
+            undo_log_days: table.undo_log_days,
         })
         .map_err(RoleError::io(format!(
             "transaction coordinator at {listen} (change tx.listen, or disable it with --no-tx)"

@@ -107,6 +107,16 @@ pub struct Register {
     /// Opaque data that is passed back to the branch in phase two.
     #[prost(string, tag = "6")]
     pub application_data: String,
+    /// Name of the node that the client is connected to.
+    #[prost(string, tag = "7")]
+    pub node: String,
+    /// ID of the client's connection on that node, or 0 if the node has an earlier release.
+    #[prost(uint64, tag = "8")]
+    pub connection: u64,
+    /// Maximum number of rows, or 0 for the default. It is logged because the replicas' settings
+    /// may differ.
+    #[prost(uint32, tag = "9")]
+    pub rows_max: u32,
 }
 
 /// Status report of a branch.
@@ -176,6 +186,9 @@ pub struct Operate {
     /// Row to unlock, as `table:key`.
     #[prost(string, tag = "5")]
     pub row: String,
+    /// Whether to apply the decision even if only a part of the transaction may take effect.
+    #[prost(bool, tag = "6")]
+    pub allow_partial: bool,
 }
 
 /// A decision that an operator can make about a transaction.
@@ -184,9 +197,9 @@ pub struct Operate {
 pub enum Decision {
     /// Retries phase two immediately.
     Retry = 1,
-    /// Commits the transaction, even if it was being rolled back.
+    /// Commits the transaction.
     Commit = 2,
-    /// Rolls back the transaction, even if it was being committed.
+    /// Rolls back the transaction.
     Rollback = 3,
     /// Removes the transaction and releases its locks. The operator must have resolved its
     /// branches.
@@ -197,7 +210,7 @@ pub enum Decision {
     ForgetBranch = 6,
     /// Stops phase two for one branch until it is started again.
     StopBranch = 7,
-    /// Resumes phase two for a stopped branch.
+    /// Calls one branch again, also if it was stopped.
     StartBranch = 8,
     /// Releases one row lock of the transaction.
     FreeRow = 9,
@@ -249,17 +262,20 @@ pub struct CommandResult {
     /// has finished.
     #[prost(bool, tag = "5")]
     pub waiting: bool,
+    /// Whether a rollback arrived when the transaction had timed out by its client's clock.
+    #[prost(bool, tag = "6")]
+    pub is_late: bool,
 }
 
 impl CommandResult {
-    pub(super) fn with_id(id: i64) -> Self {
+    pub(crate) fn with_id(id: i64) -> Self {
         Self {
             id,
             ..Self::default()
         }
     }
 
-    pub(super) fn with_status(status: GlobalStatus) -> Self {
+    pub(crate) fn with_status(status: GlobalStatus) -> Self {
         Self {
             status: status.byte().into(),
             ..Self::default()
@@ -273,7 +289,15 @@ impl CommandResult {
         }
     }
 
-    pub(super) fn rejected(code: ExceptionCode, reason: String) -> Self {
+    /// Completes a waiting result with the status after the first round of phase two.
+    pub(crate) fn settled_as(self, status: GlobalStatus) -> Self {
+        Self {
+            is_late: self.is_late,
+            ..Self::with_status(status)
+        }
+    }
+
+    pub(crate) fn rejected(code: ExceptionCode, reason: String) -> Self {
         Self {
             refused: Some(reason),
             code: code.byte().into(),

@@ -10,11 +10,10 @@ use diwan_storage_log::Table;
 use diwan_wire_seata::{BranchEndRequest, BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 use serde_json::Value;
 
-use super::command::{
-    Begin, CommandResult, Decision, GlobalReport, Kind, Operate, Operation, Register, Report,
-};
-use super::global::{Branch, CALL_NOT_SENT, Global, Origin};
+use super::command::{Begin, CommandResult, GlobalReport, Kind, Operation, Register, Report};
+use super::global::{Branch, CALL_NOT_SENT, ConnectionId, Global, Origin};
 use super::locks::{LockOwner, Locks};
+use super::machine::CONFIRMED_SINCE;
 use super::record::Pools;
 
 /// Limits and retry delays of the coordinator.
@@ -24,7 +23,7 @@ pub struct Config {
     pub transactions_max: usize,
     /// Maximum number of branches per transaction.
     pub branches_max: usize,
-    /// Maximum number of rows that one branch locks.
+    /// Maximum number of rows that one branch locks, unless its registration has another limit.
     pub rows_max: usize,
     /// Maximum size of a branch's application data, in bytes.
     pub data_bytes_max: usize,
@@ -61,6 +60,10 @@ pub enum Effect {
         end: BranchEndRequest,
         /// Client that registered the branch, as `application:ip:port`. Empty for a saga.
         client: String,
+        /// Connection on which the branch was registered, if it is known.
+        connection: Option<ConnectionId>,
+        /// Number of failed rounds before this one.
+        round: u32,
     },
     /// The first round of phase two has finished, so the client that requested the decision can get
     /// its response.
@@ -92,6 +95,17 @@ pub struct LockView {
     pub branch: i64,
 }
 
+/// A row that a request needs and another transaction has locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LockConflict<'a> {
+    /// Locked row, as `table:key`.
+    pub row: &'a str,
+    /// ID of the transaction that holds the lock.
+    pub transaction: i64,
+    /// ID of the branch that holds the lock.
+    pub branch: i64,
+}
+
 /// The coordinator's state machine: open transactions and their row locks.
 #[derive(Debug)]
 pub struct Coordinator {
@@ -108,6 +122,8 @@ pub struct Coordinator {
     pub(super) now_us: u64,
     /// Wall time minus log time for the operation that is being applied.
     pub(super) date_offset_ms: i64,
+    /// Whether the log has reached the version [`CONFIRMED_SINCE`].
+    pub(super) requires_confirmation: bool,
     /// Number of transactions begun since this state was loaded. `ended` counts those that ended,
     /// by status.
     pub(super) begun: u64,
@@ -117,6 +133,10 @@ pub struct Coordinator {
 
 /// Maximum number of transactions that one [`Kind::Tick`] processes.
 const TRANSACTIONS_PER_TICK_MAX: usize = 1_000;
+
+/// Time by which a client's timeout may precede the coordinator's, in microseconds. The client
+/// starts counting before it sends the begin.
+const CLIENT_TIMEOUT_LEAD_US: u64 = 1_000_000;
 
 /// Epoch of IDs (2020-01-01). The upper bits of an ID are milliseconds since then, so a coordinator
 /// that has lost its data never reuses an ID that is still in undo logs or TCC fences.
@@ -141,10 +161,16 @@ impl Coordinator {
             last_id: 0,
             now_us: 0,
             date_offset_ms: 0,
+            requires_confirmation: true,
             begun: 0,
             ended: [0; GlobalStatus::ALL.len()],
             effects: Vec::new(),
         }
+    }
+
+    /// Selects the rules of a log version for the following operations. The default is the latest.
+    pub fn set_log_version(&mut self, version: u32) {
+        self.requires_confirmation = version >= CONFIRMED_SINCE;
     }
 
     /// Applies an operation at the log time `now_us`, in microseconds.
@@ -156,7 +182,14 @@ impl Coordinator {
             Some(Kind::Register(register)) => self.register(register),
             Some(Kind::Report(report)) => self.report_branch(report),
             Some(Kind::Commit(id)) => self.commit(id),
-            Some(Kind::Rollback(id)) => self.rollback(id),
+            Some(Kind::Rollback(id)) => {
+                let client_now_us = self.now_us + CLIENT_TIMEOUT_LEAD_US;
+                let global = self.globals.get(&id);
+                CommandResult {
+                    is_late: global.is_some_and(|global| global.deadline_us() < client_now_us),
+                    ..self.rollback(id)
+                }
+            }
             Some(Kind::GlobalReport(report)) => self.report_global(&report),
             Some(Kind::Ended(ended)) => {
                 self.on_call_ended(&ended);
@@ -253,9 +286,24 @@ impl Coordinator {
 
     /// Returns whether `transaction` could lock the rows in `lock_key` without a conflict.
     pub fn is_lockable(&self, resource: &str, lock_key: &str, transaction: i64) -> bool {
-        self.locks
-            .find_conflict(resource, lock_key, transaction)
+        self.lock_conflicts(resource, lock_key, transaction)
+            .next()
             .is_none()
+    }
+
+    /// Iterates over the rows in `lock_key` that transactions other than `transaction` have locked.
+    pub fn lock_conflicts<'a>(
+        &'a self,
+        resource: &str,
+        lock_key: &'a str,
+        transaction: i64,
+    ) -> impl Iterator<Item = LockConflict<'a>> + use<'a> {
+        let conflicts = self.locks.conflicts(resource, lock_key, transaction);
+        conflicts.map(|(row, owner)| LockConflict {
+            row,
+            transaction: owner.transaction,
+            branch: owner.branch,
+        })
     }
 
     /// Returns whether a transaction is waiting to retry phase two.
@@ -322,10 +370,14 @@ impl Coordinator {
 
         let Config {
             branches_max,
-            rows_max,
             data_bytes_max,
             ..
         } = self.config;
+        let rows_max = if self.requires_confirmation && register.rows_max > 0 {
+            register.rows_max as usize
+        } else {
+            self.config.rows_max
+        };
         if global.branches.len() >= branches_max {
             return reject_branch(&format!(
                 "the transaction already has the maximum of {branches_max} branches"
@@ -343,10 +395,12 @@ impl Coordinator {
             BranchType::Tcc | BranchType::Saga | BranchType::SagaAnnotation | BranchType::Xa => "",
         };
         if Locks::has_more_rows(locks, rows_max) {
-            return reject_branch(&format!("it locks more than {rows_max} rows"));
+            return reject_branch(&format!(
+                "it locks more than {rows_max} rows (tx.branch_rows_max)"
+            ));
         }
-        if let Some(owner) = self.locks.find_conflict(&register.resource, locks, id) {
-            return self.reject_lock_conflict(owner, &register.application_data);
+        if let Some(conflict) = self.lock_conflicts(&register.resource, locks, id).next() {
+            return self.reject_lock_conflict(conflict, &register.application_data);
         }
 
         let branch_id = self.next_id();
@@ -356,15 +410,22 @@ impl Coordinator {
         };
         self.locks.lock(&register.resource, locks, owner);
 
+        let is_recorded = self.requires_confirmation && register.connection != 0;
         let branch = Branch {
             id: branch_id,
             branch_type,
             lock_key: locks.into(),
             resource: self.pools.names.intern(register.resource),
             client: self.pools.names.intern(register.client),
+            connection: is_recorded.then(|| ConnectionId {
+                node: self.pools.names.intern(register.node),
+                number: register.connection,
+            }),
             application_data: register.application_data.into(),
             status: BranchStatus::Registered,
             call: CALL_NOT_SENT,
+            failure: None,
+            last_response: Box::default(),
         };
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             global.branches.push(branch);
@@ -377,7 +438,11 @@ impl Coordinator {
     ///
     /// It must fail fast if the owner is rolling back and the client is not in auto-commit mode.
     /// The client then holds the database's row lock, which the rollback is waiting for.
-    fn reject_lock_conflict(&self, owner: LockOwner, application_data: &str) -> CommandResult {
+    pub(crate) fn reject_lock_conflict(
+        &self,
+        owner: LockConflict<'_>,
+        application_data: &str,
+    ) -> CommandResult {
         let xid = self
             .globals
             .get(&owner.transaction)
@@ -432,7 +497,7 @@ impl Coordinator {
         CommandResult::default()
     }
 
-    fn commit(&mut self, id: i64) -> CommandResult {
+    pub(super) fn commit(&mut self, id: i64) -> CommandResult {
         let Some(global) = self.globals.get(&id) else {
             return CommandResult::with_status(GlobalStatus::Finished);
         };
@@ -452,7 +517,7 @@ impl Coordinator {
         }
     }
 
-    fn rollback(&mut self, id: i64) -> CommandResult {
+    pub(super) fn rollback(&mut self, id: i64) -> CommandResult {
         match self.globals.get(&id).map(|global| global.status) {
             None => CommandResult::with_status(GlobalStatus::Finished),
             Some(GlobalStatus::Begin) => self.decide_and_wait(id, GlobalStatus::Rollbacking),
@@ -522,83 +587,6 @@ impl Coordinator {
         }
     }
 
-    /// Applies an operator's decision about a transaction, one of its branches or one of its row
-    /// locks, and returns the resulting status.
-    fn apply_operator_decision(&mut self, operate: &Operate) -> CommandResult {
-        let id = operate.transaction;
-        let Some(global) = self.globals.get(&id) else {
-            return transaction_not_found(id);
-        };
-
-        let status = global.status;
-        let commits = is_committing(status);
-        let invalid_status =
-            |reason| CommandResult::rejected(ExceptionCode::GlobalTransactionStatusInvalid, reason);
-
-        match Decision::from_number(operate.decision) {
-            // An active transaction can be decided, but it has no phase two to control yet.
-            Some(Decision::Commit) if status == GlobalStatus::Begin => {
-                return self.commit(id);
-            }
-            Some(Decision::Rollback) if status == GlobalStatus::Begin => {
-                return self.rollback(id);
-            }
-            Some(
-                Decision::Retry
-                | Decision::Stop
-                | Decision::ForgetBranch
-                | Decision::StopBranch
-                | Decision::StartBranch,
-            ) if status == GlobalStatus::Begin => {
-                return invalid_status(format!(
-                    "transaction {id} has not been committed or rolled back yet"
-                ));
-            }
-
-            // Retry keeps the direction of phase two, whereas Commit and Rollback may reverse it.
-            Some(Decision::Retry) => self.restart_phase_two(id, commits),
-            Some(Decision::Commit) => self.restart_phase_two(id, true),
-            Some(Decision::Rollback) => self.restart_phase_two(id, false),
-            Some(Decision::Forget) => self.end_transaction(id, GlobalStatus::Finished),
-            Some(Decision::Stop) if global.is_stuck() => {
-                let reason = format!(
-                    "cannot stop transaction {id}: it is not being retried (status {})",
-                    status.name()
-                );
-                return invalid_status(reason);
-            }
-            Some(Decision::Stop) => self.stop_phase_two(id, commits),
-            Some(
-                decision @ (Decision::ForgetBranch | Decision::StopBranch | Decision::StartBranch),
-            ) => {
-                let branch = operate.branch;
-                if let Err(rejection) = check_branch_operation(global, branch, decision) {
-                    return rejection;
-                }
-                match decision {
-                    Decision::StopBranch => self.stop_branch(id, branch),
-                    Decision::StartBranch => self.start_branch(id, branch),
-                    _ => self.forget_branch(id, branch),
-                }
-            }
-            Some(Decision::FreeRow) => {
-                let resource = &operate.resource;
-                let row = &operate.row;
-                if !self.locks.is_held_by(resource, row, id) {
-                    let reason = format!("transaction {id} has not locked row {row} of {resource}");
-                    return CommandResult::rejected(ExceptionCode::Unknown, reason);
-                }
-                self.release_row(id, resource, row);
-            }
-            None => {
-                let reason = "unknown decision, probably from a newer version of Diwan".to_owned();
-                return CommandResult::rejected(ExceptionCode::Unknown, reason);
-            }
-        }
-
-        CommandResult::with_status(self.status(id))
-    }
-
     /// Restores a transaction from a snapshot, with its locks and its timer.
     pub(super) fn restore_transaction(&mut self, global: Global) {
         for branch in &global.branches {
@@ -640,6 +628,8 @@ pub(super) fn branch_call(global: &Global, branch: &Branch, commit: bool) -> Eff
             application_data: branch.application_data.to_string(),
         },
         client: branch.client.to_string(),
+        connection: branch.connection.clone(),
+        round: global.failed_rounds,
     }
 }
 
@@ -657,6 +647,8 @@ pub(super) fn saga_call(global: &Global, commit: bool) -> Effect {
             application_data: global.status.name().to_owned(),
         },
         client: String::new(),
+        connection: None,
+        round: global.failed_rounds,
     }
 }
 
@@ -672,43 +664,7 @@ fn is_auto_commit(application_data: &str) -> bool {
     data.ok().and_then(|data| data.get("autoCommit")?.as_bool()) != Some(false)
 }
 
-/// Checks whether an operator may apply `decision` to a single branch.
-fn check_branch_operation(
-    global: &Global,
-    branch: i64,
-    decision: Decision,
-) -> Result<(), CommandResult> {
-    let id = global.id;
-    if global.is_saga() {
-        let reason =
-            "cannot operate on a single branch of a saga: its saga engine manages the branches"
-                .to_owned();
-        return Err(CommandResult::rejected(ExceptionCode::Unknown, reason));
-    }
-
-    let Some(target) = global
-        .branches
-        .iter()
-        .find(|candidate| candidate.id == branch)
-    else {
-        let reason = format!("transaction {id} has no unfinished branch {branch}");
-        return Err(CommandResult::rejected(
-            ExceptionCode::BranchTransactionNotExist,
-            reason,
-        ));
-    };
-
-    let is_stopped = target.status == BranchStatus::StopRetry;
-    let reason = match decision {
-        Decision::StopBranch if is_stopped => "is already stopped",
-        Decision::StartBranch if !is_stopped => "is not stopped",
-        _ => return Ok(()),
-    };
-    let reason = format!("branch {branch} of transaction {id} {reason}");
-    Err(CommandResult::rejected(ExceptionCode::Unknown, reason))
-}
-
-fn transaction_not_found(id: i64) -> CommandResult {
+pub(super) fn transaction_not_found(id: i64) -> CommandResult {
     CommandResult::rejected(
         ExceptionCode::GlobalTransactionNotExist,
         format!("transaction {id} does not exist or has finished"),

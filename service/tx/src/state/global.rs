@@ -33,6 +33,9 @@ pub struct Global {
     pub last_error: Box<str>,
     /// Whether the client that requested the decision has been sent its response.
     pub settled: bool,
+    /// Whether an operator has overridden the decision or forgotten a branch. The databases then
+    /// may not hold one outcome, so the transaction ends as `Finished`.
+    pub is_overridden: bool,
 }
 
 /// Source and name of a transaction, which many transactions share.
@@ -59,6 +62,8 @@ pub struct Branch {
     pub resource: Arc<str>,
     /// Client that registered the branch, as `application:ip:port`.
     pub client: Arc<str>,
+    /// Connection on which the branch was registered. Earlier releases did not record it.
+    pub connection: Option<ConnectionId>,
     /// Rows that the branch has locked. Empty once they are released.
     pub lock_key: Box<str>,
     /// Opaque data that is passed back to the branch in phase two.
@@ -67,6 +72,20 @@ pub struct Branch {
     pub status: BranchStatus,
     /// State of the phase-two call in the current round.
     pub call: u8,
+    /// The last status that a failed phase-two call has returned.
+    pub failure: Option<BranchStatus>,
+    /// Result of the last phase-two call if it has failed, also if it returned no status.
+    pub last_response: Box<str>,
+}
+
+/// A client connection in the cluster. Its address would not identify it, because a load balancer
+/// or NAT can use one address and port towards several nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectionId {
+    /// Name of the node.
+    pub node: Arc<str>,
+    /// Number of the connection on that node, which is not reused after a restart.
+    pub number: u64,
 }
 
 /// The call has not been sent in this round.
@@ -98,6 +117,7 @@ impl Global {
             saga_call: CALL_NOT_SENT,
             last_error: Box::default(),
             settled: false,
+            is_overridden: false,
         };
 
         global.due_us = global.deadline_us();
@@ -173,6 +193,20 @@ pub(crate) fn is_stopped(status: GlobalStatus) -> bool {
 }
 
 impl Branch {
+    /// Returns the status to show, which includes the result of the last failed call.
+    pub fn shown_status(&self) -> BranchStatus {
+        match self.failure {
+            Some(failure) if self.status != BranchStatus::StopRetry => failure,
+            _ => self.status,
+        }
+    }
+
+    /// Discards the results of earlier calls.
+    pub(super) fn clear_failure(&mut self) {
+        self.failure = None;
+        self.last_response = Box::default();
+    }
+
     /// Returns whether the branch needs no second phase.
     pub(super) fn needs_no_phase_two(&self, commit: bool) -> bool {
         match self.status {

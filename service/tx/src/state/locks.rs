@@ -30,7 +30,7 @@ pub(super) struct Locks {
 
 /// Iterates over the rows of a lock key, `table:key,key;table:key`. It stops at the first malformed
 /// part, which [`normalize_lock_key`] prevents.
-pub(super) fn parse_rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn parse_rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
     let tables = lock_key.split(';');
     let tables = tables.map_while(|table| table.split_once(':'));
     tables.flat_map(|(table, keys)| {
@@ -95,19 +95,21 @@ impl Locks {
         self.count
     }
 
-    /// Returns the owner of the first of these rows that another transaction has locked.
-    pub(super) fn find_conflict(
-        &self,
+    /// Iterates over those of these rows (`table:key`) that another transaction has locked, with
+    /// their owners.
+    pub(super) fn conflicts<'a>(
+        &'a self,
         resource: &str,
-        lock_key: &str,
+        lock_key: &'a str,
         transaction: i64,
-    ) -> Option<LockOwner> {
-        let locked = self.resources.get(resource)?;
+    ) -> impl Iterator<Item = (&'a str, LockOwner)> + use<'a> {
+        let locked = self.resources.get(resource);
         let mut buffer = String::new();
-        parse_rows(lock_key).find_map(|locked_row| {
+        let rows = parse_rows(if locked.is_some() { lock_key } else { "" });
+        rows.filter_map(move |locked_row| {
             write_row_key(locked_row, &mut buffer);
-            let owner = locked.get(buffer.as_str())?;
-            (owner.transaction != transaction).then_some(*owner)
+            let (row, owner) = locked?.get_key_value(buffer.as_str())?;
+            (owner.transaction != transaction).then_some((&**row, *owner))
         })
     }
 

@@ -48,6 +48,10 @@ fn is_empty_commit(global: &Global, status: GlobalStatus) -> bool {
 
 /// From this version of the log on, transactions are dated by the wall clock.
 const DATED_SINCE: u32 = 2;
+/// From this version of the log on, only an outcome that all branches have confirmed is recorded as
+/// a success. Branches keep their connection and last response, and operators' decisions are
+/// checked against them.
+pub(super) const CONFIRMED_SINCE: u32 = 3;
 
 impl Service for Coordinator {
     type Command = Operation;
@@ -59,7 +63,7 @@ impl Service for Coordinator {
     const WALL_TIME_VERSION: Option<u32> = Some(DATED_SINCE);
 
     fn version() -> u32 {
-        DATED_SINCE
+        CONFIRMED_SINCE
     }
 
     fn encode(operations: &[Operation]) -> Bytes {
@@ -86,6 +90,7 @@ impl Service for Coordinator {
         output: &mut Output<Self>,
     ) -> CommandResult {
         self.date_offset_ms = context.date_offset_ms();
+        self.set_log_version(context.version);
         let logged_operation = tracing::enabled!(tracing::Level::DEBUG)
             .then(|| LoggedOperation::new(&operation))
             .flatten();

@@ -7,17 +7,18 @@ mod frozen;
 mod global;
 mod locks;
 mod machine;
+mod operator;
 mod phase_two;
 mod pool;
 mod record;
 mod snapshot;
 
 pub use command::*;
-pub use coordinator::{Config, Coordinator, Effect, LockView};
+pub use coordinator::{Config, Coordinator, Effect, LockConflict, LockView};
 pub use frozen::FrozenTransactions;
-pub use global::{Branch, Global, Origin};
+pub use global::{Branch, ConnectionId, Global, Origin};
 pub(crate) use global::{has_failed, is_stopped};
-pub(crate) use locks::normalize_lock_key;
+pub(crate) use locks::{normalize_lock_key, parse_rows};
 pub use machine::{SharedCoordinator, Signal};
 
 /// Branch ID that represents a saga as a whole.

@@ -8,11 +8,11 @@ use super::SAGA;
 use super::command::Ended;
 use super::coordinator::{Coordinator, Effect, branch_call, is_committing, saga_call};
 use super::global::{Branch, CALL_FAILED, CALL_IN_FLIGHT, CALL_NOT_SENT, Global};
-use super::locks::{LockOwner, Locks, without_row};
+use super::locks::{LockOwner, Locks};
 
-/// Minimum time after the transaction's deadline for which `XAER_NOTA` is retried, in microseconds.
-/// The XA branch may not exist in its database yet. The transaction's timeout applies instead if it
-/// is longer.
+/// Minimum time after the transaction's deadline for which a rollback is retried after `XAER_NOTA`,
+/// in microseconds. The XA branch may not exist in its database yet. The transaction's timeout
+/// applies instead if it is longer.
 ///
 /// Source:
 /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/coordinator/DefaultCore.java
@@ -49,24 +49,6 @@ impl Coordinator {
         if !global.is_saga() {
             global.finish_branches(|branch| branch.needs_no_phase_two(commit));
         }
-        self.advance_phase_two(id);
-    }
-
-    /// Restarts phase two on an operator's request, which may reverse the earlier decision.
-    pub(super) fn restart_phase_two(&mut self, id: i64, commit: bool) {
-        let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
-            return;
-        };
-
-        self.due.remove(&(global.due_us, id));
-        global.due_us = 0;
-        global.status = if commit {
-            GlobalStatus::CommitRetrying
-        } else {
-            GlobalStatus::RollbackRetrying
-        };
-
-        begin_round(global);
         self.advance_phase_two(id);
     }
 
@@ -177,6 +159,11 @@ impl Coordinator {
         };
 
         let global = Arc::make_mut(&mut removed);
+        let status = if global.is_overridden {
+            GlobalStatus::Finished
+        } else {
+            status
+        };
         release_branch_locks(&mut self.locks, global, |_| true);
         self.due.remove(&(global.due_us, id));
         self.ended[usize::from(status.byte())] += 1;
@@ -194,85 +181,8 @@ impl Coordinator {
         });
     }
 
-    /// Stops phase two on an operator's request.
-    ///
-    /// Source:
-    /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractGlobalService.java
-    /// (`stopGlobalRetry`).
-    pub(super) fn stop_phase_two(&mut self, id: i64, commits: bool) {
-        let stopped = if commits {
-            GlobalStatus::StopCommitOrCommitRetry
-        } else {
-            GlobalStatus::StopRollbackOrRollbackRetry
-        };
-        self.suspend_phase_two(id, stopped);
-    }
-
-    /// Marks a branch as finished because an operator has resolved it. Phase two continues for the
-    /// others.
-    pub(super) fn forget_branch(&mut self, id: i64, branch: i64) {
-        let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
-            return;
-        };
-        release_branch_locks(&mut self.locks, global, |candidate| candidate.id == branch);
-        global.finish_branches(|candidate| candidate.id == branch);
-        self.on_branch_done(id);
-    }
-
-    /// Stops phase two for one branch. It continues for the others, including the older branches in
-    /// a rollback.
-    ///
-    /// Source:
-    /// apache/incubator-seata:server/src/main/java/org/apache/seata/server/console/impl/AbstractBranchService.java
-    /// (`stopBranchRetry`), server/coordinator/DefaultCore.java.
-    pub(super) fn stop_branch(&mut self, id: i64, branch: i64) {
-        let global = self.globals.get_mut(&id).map(Arc::make_mut);
-        if let Some(branch) = global.and_then(|global| global.branch_mut(branch)) {
-            branch.status = BranchStatus::StopRetry;
-            branch.call = CALL_FAILED;
-        }
-        self.on_branch_done(id);
-    }
-
-    /// Resumes a stopped branch. It is called immediately unless the whole transaction is stopped
-    /// or has failed.
-    pub(super) fn start_branch(&mut self, id: i64, branch: i64) {
-        let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
-            return;
-        };
-
-        if let Some(branch) = global.branch_mut(branch) {
-            branch.status = BranchStatus::Registered;
-            branch.call = CALL_NOT_SENT;
-        }
-
-        if global.due_us > 0 {
-            self.retry_phase_two(id)
-        } else {
-            self.on_branch_done(id)
-        }
-    }
-
-    /// Releases a row lock on an operator's request, whichever branch of the transaction holds it.
-    pub(super) fn release_row(&mut self, id: i64, resource: &str, row: &str) {
-        let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
-            return;
-        };
-
-        for branch in &mut global.branches {
-            if *branch.resource == *resource {
-                let owner = LockOwner {
-                    transaction: id,
-                    branch: branch.id,
-                };
-                self.locks.release(resource, row, owner);
-                branch.lock_key = without_row(&branch.lock_key, row).into();
-            }
-        }
-    }
-
     /// Continues phase two after a branch has finished or its call has failed.
-    fn on_branch_done(&mut self, id: i64) {
+    pub(super) fn on_branch_done(&mut self, id: i64) {
         let Some(global) = self.globals.get(&id) else {
             return;
         };
@@ -285,7 +195,7 @@ impl Coordinator {
     }
 
     /// Suspends phase two with `status` until an operator intervenes.
-    fn suspend_phase_two(&mut self, id: i64, status: GlobalStatus) {
+    pub(super) fn suspend_phase_two(&mut self, id: i64, status: GlobalStatus) {
         if let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) {
             self.due.remove(&(global.due_us, id));
             global.due_us = 0;
@@ -309,15 +219,20 @@ impl Coordinator {
             return;
         }
 
-        if !ended.why.is_empty() {
-            global.last_error = ended.why.as_str().into();
+        if ended.branch == SAGA || !self.requires_confirmation {
+            if !ended.why.is_empty() {
+                global.last_error = ended.why.as_str().into();
+            }
+        } else {
+            record_response(global, ended, status);
         }
         if ended.branch == SAGA {
             return self.on_saga_call_ended(id, ended.commit, status);
         }
 
-        // XAER_NOTA means that the database does not know the XA branch. As in Seata, the call is
-        // retried for a while after the transaction's deadline, and the branch then counts as done.
+        // XAER_NOTA means that the database does not know the XA branch. A rollback is retried for
+        // a while after the transaction's deadline, and the branch then counts as never prepared.
+        // Seata does the same for a commit, which loses it if the branch is still prepared.
         let timeout_us = u64::from(global.timeout_ms) * 1_000;
         let is_nota_expired = now_us
             > global
@@ -333,7 +248,7 @@ impl Coordinator {
             Some(
                 BranchStatus::PhaseTwoCommitFailedXaerNotaRetryable
                 | BranchStatus::PhaseTwoRollbackFailedXaerNotaRetryable,
-            ) => is_nota_expired,
+            ) => is_nota_expired && !(ended.commit && self.requires_confirmation),
             Some(BranchStatus::PhaseTwoCommitFailedUnretryable) if ended.commit => {
                 branch.call = CALL_FAILED;
                 return self.suspend_phase_two(id, GlobalStatus::CommitFailed);
@@ -356,6 +271,7 @@ impl Coordinator {
             } else {
                 BranchStatus::PhaseTwoRollbacked
             };
+            branch.failure = None;
             release_branch_locks(&mut self.locks, global, |branch| branch.id == ended.branch);
             global.finish_branches(|branch| branch.id == ended.branch);
         } else if branch.call == CALL_IN_FLIGHT {
@@ -430,9 +346,39 @@ impl Coordinator {
     }
 }
 
+/// Keeps the result of a call in its branch, and a failure also in the transaction.
+fn record_response(global: &mut Global, ended: &Ended, status: Option<BranchStatus>) {
+    let Some(branch) = global.branch_mut(ended.branch) else {
+        return;
+    };
+    let success = if ended.commit {
+        BranchStatus::PhaseTwoCommitted
+    } else {
+        BranchStatus::PhaseTwoRollbacked
+    };
+
+    match status {
+        Some(status) if status == success => branch.clear_failure(),
+        Some(status) => {
+            let response = if ended.why.is_empty() {
+                status.name()
+            } else {
+                &ended.why
+            };
+            branch.failure = Some(status);
+            branch.last_response = response.into();
+            global.last_error = format!("branch {}: {response}", ended.branch).into();
+        }
+        None => {
+            branch.last_response = ended.why.as_str().into();
+            global.last_error = ended.why.as_str().into();
+        }
+    }
+}
+
 /// Releases the locks of the selected branches. A row that a later branch has also locked passes to
 /// that branch, which may still need to roll back.
-fn release_branch_locks(
+pub(super) fn release_branch_locks(
     locks: &mut Locks,
     global: &mut Global,
     is_selected: impl Fn(&Branch) -> bool,
@@ -488,7 +434,7 @@ fn next_round_step(global: &Global, commit: bool) -> RoundStep {
     }
 }
 
-fn is_timeout(status: GlobalStatus) -> bool {
+pub(super) fn is_timeout(status: GlobalStatus) -> bool {
     matches!(
         status,
         GlobalStatus::TimeoutRollbacking

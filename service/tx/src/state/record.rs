@@ -3,7 +3,7 @@
 use diwan_wire_seata::{BranchStatus, BranchType, GlobalStatus};
 use prost::Message;
 
-use super::global::{Branch, Global, Origin};
+use super::global::{Branch, ConnectionId, Global, Origin};
 use super::pool::InternPool;
 
 /// Serialized form of a global transaction.
@@ -45,6 +45,8 @@ pub(super) struct GlobalRecord {
     /// The date of the end. Only the archive has it.
     #[prost(uint64, optional, tag = "17")]
     ended_ms: Option<u64>,
+    #[prost(bool, tag = "18")]
+    is_overridden: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -71,13 +73,21 @@ struct BranchRecord {
     status: u32,
     #[prost(uint32, tag = "8")]
     call: u32,
+    #[prost(string, tag = "9")]
+    node: String,
+    #[prost(uint64, tag = "10")]
+    connection: u64,
+    #[prost(uint32, optional, tag = "11")]
+    failure: Option<u32>,
+    #[prost(string, tag = "12")]
+    last_response: String,
 }
 
 /// Interned values that transactions share.
 #[derive(Debug, Default)]
 pub(super) struct Pools {
     pub(super) origins: InternPool<Origin>,
-    /// Resource IDs and client IDs.
+    /// Resource IDs, client IDs and node names.
     pub(super) names: InternPool<str>,
 }
 
@@ -117,6 +127,7 @@ impl From<&Global> for GlobalRecord {
             saga_call: global.saga_call.into(),
             last_error: global.last_error.to_string(),
             settled: global.settled,
+            is_overridden: global.is_overridden,
             finished_branches: (!finished.is_empty()).then(|| FinishedBranches {
                 branches: finished.iter().map(BranchRecord::from).collect(),
             }),
@@ -126,6 +137,7 @@ impl From<&Global> for GlobalRecord {
 
 impl From<&Branch> for BranchRecord {
     fn from(branch: &Branch) -> Self {
+        let connection = branch.connection.as_ref();
         Self {
             id: branch.id,
             branch_type: branch.branch_type.byte().into(),
@@ -135,6 +147,10 @@ impl From<&Branch> for BranchRecord {
             application_data: branch.application_data.to_string(),
             status: branch.status.byte().into(),
             call: branch.call.into(),
+            node: connection.map_or_else(String::new, |id| id.node.to_string()),
+            connection: connection.map_or(0, |id| id.number),
+            failure: branch.failure.map(|status| status.byte().into()),
+            last_response: branch.last_response.to_string(),
         }
     }
 }
@@ -174,6 +190,7 @@ impl GlobalRecord {
             saga_call: u8::try_from(self.saga_call).unwrap_or_default(),
             last_error: self.last_error.into(),
             settled: self.settled,
+            is_overridden: self.is_overridden,
             origin: pools.origins.intern(origin),
         })
     }
@@ -190,12 +207,20 @@ impl BranchRecord {
                 .unwrap_or(BranchType::At),
             resource: names.intern(self.resource),
             client: names.intern(self.client),
+            connection: (self.connection != 0).then(|| ConnectionId {
+                node: names.intern(self.node),
+                number: self.connection,
+            }),
             lock_key: self.lock_key.into(),
             application_data: self.application_data.into(),
             status: status
                 .and_then(BranchStatus::from_byte)
                 .unwrap_or(BranchStatus::Unknown),
             call: u8::try_from(self.call).unwrap_or_default(),
+            failure: self
+                .failure
+                .and_then(|status| BranchStatus::from_byte(status.try_into().ok()?)),
+            last_response: self.last_response.into(),
         }
     }
 }

@@ -94,6 +94,9 @@ impl Harness {
             client: "app:10.0.0.1:4000".into(),
             lock_key: lock_key.into(),
             application_data: format!("data of {resource}"),
+            node: "10.0.0.9:8701".into(),
+            connection: 7,
+            rows_max: 0,
         }))
     }
 
@@ -107,6 +110,22 @@ impl Harness {
             transaction,
             decision: decision as u32,
             branch,
+            ..Operate::default()
+        }))
+    }
+
+    /// Applies a decision with the override.
+    pub(crate) fn force(
+        &mut self,
+        transaction: i64,
+        decision: Decision,
+        branch: i64,
+    ) -> CommandResult {
+        self.apply(Kind::Operate(Operate {
+            transaction,
+            decision: decision as u32,
+            branch,
+            allow_partial: true,
             ..Operate::default()
         }))
     }

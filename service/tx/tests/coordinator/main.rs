@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod harness;
+mod network;
 mod operator;
+mod outcomes;
 mod rejections;
 mod schedules;
 

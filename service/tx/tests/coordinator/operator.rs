@@ -10,7 +10,6 @@ fn unretryable_failure_waits_for_an_operator_decision() {
     for (decision, end) in [
         (Decision::Retry, GlobalStatus::Rollbacked),
         (Decision::Rollback, GlobalStatus::Rollbacked),
-        (Decision::Commit, GlobalStatus::Committed),
         (Decision::Forget, GlobalStatus::Finished),
     ] {
         let mut harness = Harness::new();
@@ -29,8 +28,8 @@ fn unretryable_failure_waits_for_an_operator_decision() {
 
         harness.operate(id, decision, 0);
         for call in harness.take_calls() {
-            assert_eq!(call.commit, decision == Decision::Commit);
-            harness.finish_call(&call, if call.commit { COMMITTED } else { ROLLBACKED });
+            assert!(!call.commit);
+            harness.finish_call(&call, ROLLBACKED);
         }
         assert_eq!(
             (harness.ended, harness.state.locked_rows()),
@@ -41,17 +40,9 @@ fn unretryable_failure_waits_for_an_operator_decision() {
 
 #[test]
 fn an_operator_stops_a_transaction_and_forgets_a_branch() {
-    for (commit, stopped, end) in [
-        (
-            true,
-            GlobalStatus::StopCommitOrCommitRetry,
-            GlobalStatus::Committed,
-        ),
-        (
-            false,
-            GlobalStatus::StopRollbackOrRollbackRetry,
-            GlobalStatus::Rollbacked,
-        ),
+    for (commit, stopped) in [
+        (true, GlobalStatus::StopCommitOrCommitRetry),
+        (false, GlobalStatus::StopRollbackOrRollbackRetry),
     ] {
         let success_status = if commit { COMMITTED } else { ROLLBACKED };
         let mut harness = Harness::new();
@@ -101,7 +92,7 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
             ExceptionCode::BranchTransactionNotExist
         );
         assert_eq!(
-            global_status(&operate(&mut harness, Decision::ForgetBranch, branches[1])),
+            global_status(&harness.force(id, Decision::ForgetBranch, branches[1])),
             stopped
         );
 
@@ -111,8 +102,8 @@ fn an_operator_stops_a_transaction_and_forgets_a_branch() {
 
         // The branch's resource manager is permanently unavailable.
         harness.finish_call(&call, None);
-        operate(&mut harness, Decision::ForgetBranch, call.branch);
-        assert_eq!(harness.ended, [(id, end)]);
+        harness.force(id, Decision::ForgetBranch, call.branch);
+        assert_eq!(harness.ended, [(id, GlobalStatus::Finished)]);
     }
 }
 
@@ -138,8 +129,6 @@ fn an_operator_stops_one_branch_and_starts_it_again() {
         } else {
             Kind::Rollback(id)
         });
-        let rejected = operate(&mut harness, Decision::StartBranch, branches[1]);
-        assert!(rejected.refused.unwrap().contains("is not stopped"));
 
         // Stop one branch before its call and another while its call is in flight.
         let first = harness.take_calls().remove(0);

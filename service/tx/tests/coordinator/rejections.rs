@@ -195,6 +195,9 @@ fn start_with_log(log: impl FnOnce(Box<dyn StateMachine>) -> Arc<dyn Proposer>) 
         routing: Default::default(),
         nodes: None,
         decision_timeout: Duration::from_millis(200),
+        lock_wait: Duration::ZERO,
+        branch_rows_max: 100,
+        undo_log_days: 7,
     })
     .unwrap()
 }

@@ -23,6 +23,8 @@ enum Step {
     /// An operator stops the last branch. `Start` resumes it.
     Stop(usize),
     Start(usize),
+    /// An operator tries this decision on the whole transaction, without the override.
+    Operate(usize, Decision),
     /// A call finishes. The fields select the call and its result.
     FinishCall(usize, u8),
     /// The last response is delivered again.
@@ -37,7 +39,10 @@ enum Step {
 
 fn arbitrary_step() -> impl Strategy<Value = Step> {
     let kinds = prop::sample::select(vec![BranchType::At, BranchType::Tcc, BranchType::Xa]);
+    let decisions =
+        prop::sample::select(vec![Decision::Commit, Decision::Rollback, Decision::Retry]);
     prop_oneof![
+        2 => (0_usize..6, decisions).prop_map(|(age, decision)| Step::Operate(age, decision)),
         2 => Just(Step::Begin),
         4 => (0_usize..6, kinds, 0_u8..6).prop_map(|(age, kind, row)| Step::Register(age, kind, row)),
         1 => (0_usize..6).prop_map(Step::Fail),
@@ -101,6 +106,7 @@ impl ScheduleRun {
             }
             Step::Stop(age) => self.operate_on_last_branch(age, Decision::StopBranch),
             Step::Start(age) => self.operate_on_last_branch(age, Decision::StartBranch),
+            Step::Operate(age, decision) => self.operate_on_last_branch(age, decision),
             Step::Commit(age) => self.decide(age, Kind::Commit)?,
             Step::Rollback(age) => self.decide(age, Kind::Rollback)?,
             Step::FinishCall(index, result) => self.finish_call(index, result)?,
@@ -114,8 +120,12 @@ impl ScheduleRun {
             Step::Snapshot => {
                 let harness = &mut self.harness;
                 let before = (harness.state.len(), harness.locked_rows());
+                let frozen = harness.state.freeze();
                 harness.state = restore_from_snapshot(&harness.state);
                 prop_assert_eq!((harness.state.len(), harness.locked_rows()), before);
+                for global in frozen.globals() {
+                    prop_assert_eq!(harness.state.global(global.id), Some(global));
+                }
                 self.resend_calls();
             }
         }
@@ -268,6 +278,7 @@ proptest! {
 #[test]
 fn snapshot_format_matches_the_golden_bytes() {
     let mut harness = Harness::new();
+    harness.state.set_log_version(2);
     let id = harness.begin("transfer");
     harness.register_tcc(id, "debit");
     harness.register(id, BranchType::At, "jdbc:bank", "account:1,2;log:3");

@@ -23,4 +23,8 @@ routes! {
     LIST_LOCKS: Get "/tx/v1/locks", Viewer,
         "List locked rows",
         [.query::<LockQuery>().list().returns::<LockList>()];
+
+    LIST_CONTENDED_ROWS: Get "/tx/v1/locks/contended", Viewer,
+        "List the rows with the most lock conflicts",
+        [.list().returns::<ContendedRowList>()];
 }
