@@ -2,6 +2,7 @@
 
 mod discovery;
 mod metrics;
+mod seata_keys;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -236,6 +237,7 @@ impl Config {
             .served("transaction coordinator", ("tx.http", http), served)?;
 
         discovery::register_coordinator(node, &table, &advertise, voters);
+        seata_keys::report_ignored_keys(node.config.clone(), &table);
         tracing::info!(%listen, %http, "transaction coordinator listening");
         Ok(coordinator)
     }
