@@ -1,5 +1,7 @@
 //! Lookups for clients that request instances instead of receiving SOFARegistry's pushes.
 
+use std::time::Duration;
+
 use super::boundary::Now;
 use super::ids::{RegistId, ServiceName};
 use super::instance::Owner;
@@ -52,6 +54,25 @@ impl Registry {
                 .extend(items.map(|data| (id, service.edits.apply(data, self.controls.offline()))));
         }
         instances
+    }
+
+    /// Returns whether only other nodes hold an instance, and none of them has been heard from
+    /// within `period`.
+    pub fn is_owner_silent(
+        &self,
+        name: &ServiceName,
+        id: &RegistId,
+        period: Duration,
+        now: Now,
+    ) -> bool {
+        let service = self.find_service(name);
+        let copies = service.and_then(|service| service.publishers.get(id));
+        copies.is_some_and(|copies| {
+            copies.iter().all(|copy| {
+                let last_contact = self.origins.get(copy.origin).last_contact;
+                copy.origin != OWN && last_contact + period < now.monotonic
+            })
+        })
     }
 
     /// Returns a number that changes whenever the result of [`Registry::edited_instances`] does.

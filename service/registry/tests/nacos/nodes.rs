@@ -83,12 +83,9 @@ async fn starting_node_returns_503_instead_of_an_incomplete_list() {
     assert_eq!(cluster.start("a").send(list).await.0, 503);
 }
 
-#[tokio::test]
-async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
-    let nodes = TestCluster::new(&["a", "b"]).start_all().await;
-
-    // The two nodes register themselves, on ports 1 and 2.
-    for (port, node) in (1..).zip(&nodes) {
+/// Makes the nodes register themselves, on ports 1 and 2.
+fn register_own_ports(nodes: &[TestNode]) {
+    for (port, node) in (1..).zip(nodes) {
         node.0.registry.register_exclusively(OwnInstance {
             is_offered: tokio::sync::watch::channel(true).1,
             namespace: "public".into(),
@@ -100,6 +97,28 @@ async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
             conflict: "conflict",
         });
     }
+}
+
+#[tokio::test]
+async fn the_port_of_a_silent_node_is_unhealthy_until_the_node_returns() {
+    let mut cluster = TestCluster::new(&["a", "b"]);
+    cluster.config.lease = 10 * wait_timeout();
+    let nodes = cluster.start_all().await;
+    register_own_ports(&nodes);
+    let health = async || nodes[0].listed_values("healthy").await;
+    wait_for_json(json!([true, true]), health).await;
+
+    let handles = std::mem::take(&mut *cluster.handles.lock());
+    wait_for_json(json!([true, false]), health).await;
+
+    *cluster.handles.lock() = handles;
+    wait_for_json(json!([true, true]), health).await;
+}
+
+#[tokio::test]
+async fn nodes_list_themselves_only_while_the_service_has_no_other_instances() {
+    let nodes = TestCluster::new(&["a", "b"]).start_all().await;
+    register_own_ports(&nodes);
 
     let wait_for_ports = async |ports: Value| {
         for node in &nodes {

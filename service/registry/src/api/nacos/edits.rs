@@ -159,6 +159,11 @@ impl RegistryContext {
         let health = at_endpoint.filter_map(|(_, value)| value.health.health_override());
         parameters.extend(health.map(|is_healthy| data::flag_parameter(UNHEALTHY, !is_healthy)));
 
+        let silent_ports = self.nacos.silent_ports.borrow();
+        if silent_ports.contains(&(service.clone(), endpoint.clone())) {
+            parameters.extend([data::flag_parameter(UNHEALTHY, true)]);
+        }
+
         self.update_registry(|registry, now| {
             registry.set_edit(service, name.edit_target(endpoint), parameters, now)
         });

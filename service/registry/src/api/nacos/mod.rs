@@ -31,6 +31,7 @@ mod switches;
 mod udp;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +69,8 @@ pub(super) struct NamingState {
     services: RefCell<services::StoredServices>,
     switches: RefCell<switches::Switches>,
     own_listings: RefCell<Vec<own_instances::OwnListing>>,
+    /// Ports of other nodes that are listed as unhealthy.
+    silent_ports: RefCell<BTreeSet<(ServiceName, identity::Endpoint)>>,
 }
 
 impl NamingState {
@@ -84,6 +87,7 @@ impl NamingState {
             services: RefCell::default(),
             switches: RefCell::default(),
             own_listings: RefCell::default(),
+            silent_ports: RefCell::default(),
         }
     }
 }
@@ -98,6 +102,7 @@ impl RegistryHttp {
                 shared.expire_leases();
                 shared.expire_udp_subscribers();
                 shared.update_routing();
+                shared.update_silent_ports();
                 if !view.is_paused() {
                     shared.start_health_checks();
                 }

@@ -7,7 +7,7 @@ use diwan_service_role::OwnInstance;
 use diwan_wire_nacos::Instance;
 use tokio::sync::watch;
 
-use super::identity::RegistrationKind;
+use super::identity::{Endpoint, RegistrationKind};
 use super::names::NacosName;
 use super::{RegistryContext, data};
 use crate::api::Handle;
@@ -17,6 +17,9 @@ use crate::state::{RegistId, ServiceName};
 /// removal of its instances.
 const WITHDRAWAL_CHECKS_MAX: usize = 25;
 const WITHDRAWAL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// Time without a heartbeat after which another node's port is listed as unhealthy. Its clients can
+/// use any other node, so they need not wait for the lease.
+const SILENCE_MAX: Duration = Duration::from_millis(1_500);
 
 pub(super) struct OwnListing {
     name: NacosName,
@@ -147,6 +150,29 @@ impl RegistryContext {
             }
             registry.set_nodes(members, now);
         });
+    }
+
+    /// Lists the ports of the nodes that have fallen silent as unhealthy, until they are heard from
+    /// again. Like the result of a health check, this is not replicated.
+    pub(super) fn update_silent_ports(&self) {
+        let now = self.now();
+        let mut silent = BTreeSet::new();
+        for OwnListing { name, service, .. } in &*self.nacos.own_listings.borrow() {
+            let registry = self.registry.borrow();
+            for (id, data) in registry.edited_instances(service) {
+                if RegistrationKind::Own.owns_id(id)
+                    && registry.is_owner_silent(service, id, SILENCE_MAX, now)
+                    && let Some(instance) = name.decode_instance(&data)
+                {
+                    silent.insert((service.clone(), Endpoint::from_instance(name, &instance)));
+                }
+            }
+        }
+
+        let previous = self.nacos.silent_ports.replace(silent.clone());
+        for (service, endpoint) in previous.symmetric_difference(&silent) {
+            self.apply_edit(service, endpoint);
+        }
     }
 
     /// Makes this node examine its instances again after a restriction has changed.
