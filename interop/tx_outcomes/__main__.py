@@ -26,6 +26,8 @@ from .history import History
 from .kills import START_TIMEOUT_S, Kills
 from .scenario import Scenario
 
+PRINTED_LINES_MAX = 50
+
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="check-tx-outcomes", description=__doc__)
@@ -45,8 +47,11 @@ def report(seed: int, label: str, scenario: Scenario, history: History) -> None:
     for subject in dict.fromkeys(violation.subject for violation in history.violations):
         for violation in history.violations:
             if violation.subject == subject:
-                print(f"WRONG: seed {seed} ({label}), {subject}: {violation.invariant}: {violation.detail[:600]}")
-        print(f"  {transfers.get(subject, subject)}", *history.lines(subject), sep="\n  ")
+                print(f"WRONG: seed {seed} ({label}), {subject}: {violation.invariant}: {' '.join(violation.detail.split())[:600]}")
+        lines = history.lines(subject)
+        if len(lines) > PRINTED_LINES_MAX:
+            lines[PRINTED_LINES_MAX - 10 : -9] = ["..."]
+        print(f"  {transfers.get(subject, subject)}", *lines, sep="\n  ")
 
 
 def run_seed(seed: int, label: str, deployment: Deployment, directory: Path) -> bool:

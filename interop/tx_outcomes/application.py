@@ -83,8 +83,9 @@ class Instance(Server):
         (home / "registry.conf").write_text(_REGISTRY_CONF)
         (home / "file.conf").write_text(_FILE_CONF)
 
-        # Clients before 2.0 create XA connections only with MySQL's driver.
-        xa_driver = "mariadb" if server == "mariadb" and version >= "2" else "mysql"
+        # Client 1.4 creates XA connections only with MySQL's driver. With that driver, later clients treat MariaDB 10 as
+        # a recent MySQL, and give up the connection that alone can finish a prepared branch.
+        xa_driver = "mariadb" if server == "mariadb" and not version.startswith("1.4") else "mysql"
         class_path = f"{home}:{_BUILDS / version}/classes:{_BUILDS / version}/lib/*"
         java = ["java", *_JVM_OPTIONS, *_OPENED_PACKAGES, f"-Duser.home={home}", "-cp", class_path]
         command = host.command([*java, "Bank", number, PORT, database.ADDRESS, xa_driver])

@@ -64,9 +64,20 @@ class Case:
             self.note(text)
         return transaction
 
-    def command(self, verb: str, *options: str) -> bool:
-        """Runs `diwan tx VERB XID OPTIONS`, and returns whether it has succeeded."""
-        result = self.deployment.coordinator.run(verb, self.xid, *options)
-        self.note(f"diwan tx {' '.join([verb, 'XID', *options])}: exit {result.returncode}: {result.stdout}{result.stderr}")
-        self.require(result.returncode in (0, 1), "a command succeeds or is rejected", f"{verb} {options}: {result.stderr}")
+    def command(self, verb: str, **options: str | bool) -> bool:
+        """Applies an operator's decision to the transaction, and returns whether it was accepted."""
+        return self._post(verb, options) if self.transfer.uses_api else self._run(verb, options)
+
+    def _run(self, verb: str, options: dict[str, str | bool]) -> bool:
+        words = [f"--{name.replace('_', '-')}" + ("" if value is True else f"={value}") for name, value in options.items()]
+        result = self.deployment.coordinator.run(verb, self.xid, *words)
+        self.note(f"diwan tx {verb} XID {' '.join(words)}: exit {result.returncode}: {result.stdout}{result.stderr}")
+        self.require(result.returncode in (0, 1), "a command succeeds or is rejected", f"{verb} {words}: {result.stderr}")
         return result.returncode == 0
+
+    def _post(self, verb: str, options: dict[str, str | bool]) -> bool:
+        query = {name: "true" if value is True else str(value) for name, value in options.items()}
+        status, body = self.deployment.coordinator.post(self.xid, verb, query)
+        self.note(f"POST {verb} {query}: status {status}: {body}")
+        self.require(status in (200, 404, 409) or self.saw_kill, "a command succeeds or is rejected", f"{verb} {query}: {status} {body}")
+        return status == 200

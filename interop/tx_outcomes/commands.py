@@ -21,10 +21,10 @@ def run_blindly(case: Case, action: Action, leg: Leg) -> None:
         case Action.RETRY | Action.STOP:
             case.command(action)
         case Action.RETRY_BRANCH | Action.STOP_BRANCH:
-            case.command(action.removesuffix("_branch"), "--branch", branch.id if branch else "1")
+            case.command(action.removesuffix("_branch"), branch=branch.id if branch else "1")
         case Action.UNLOCK:
             case.may_be_unlocked = True
-            case.command("unlock", "--resource", branch.resource if branch else "none", "--row", f"account:{leg.account}")
+            case.command("unlock", resource=branch.resource if branch else "none", row=f"account:{leg.account}")
         case Action.INSPECT:
             inspect(case, leg)
 
@@ -84,7 +84,7 @@ def _override(case: Case, transaction: Transaction | None) -> None:
         return
 
     case.may_be_overridden = True
-    is_accepted = case.command(verb, "--allow-partial")
+    is_accepted = case.command(verb, allow_partial=True)
     case.require(is_accepted or case.saw_kill or not case.look(), "the override is accepted", f"{verb} of {transaction}")
     if is_accepted and not (transaction.is_undecided and case.wants_commit):
         case.must_end_as_finished = True

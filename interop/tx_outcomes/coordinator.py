@@ -5,11 +5,12 @@ import http.client
 import itertools
 import json
 import subprocess
+import urllib.parse
 from dataclasses import dataclass
 from typing import Any, Self
 
 from nat_layout import Member, NatLayout
-from testkit import TIMEOUT_S, eventually
+from testkit import TIMEOUT_S, eventually, http_request
 
 from .plan import Leg
 
@@ -81,6 +82,16 @@ class Coordinator:
         """Runs `diwan tx` on the next node."""
         node = self._next_node()
         return subprocess.run(node.host.command([node.binary, "tx", *arguments]), capture_output=True, text=True)
+
+    def post(self, xid: str, verb: str, query: dict[str, str]) -> tuple[int | None, str]:
+        """Sends a decision to the admin API of the next node. The status is None if the node does not respond."""
+        node = self._next_node()
+        try:
+            with node.host.entered():
+                status, body = http_request(node.admin, "POST", f"/tx/v1/transactions/{xid}/{verb}?{urllib.parse.urlencode(query)}")
+        except (OSError, http.client.HTTPException) as error:
+            return None, str(error)
+        return status, str(body)
 
     def get(self, xid: str, node: Member | None = None) -> Transaction | None:
         """Returns None if the transaction is neither open nor in the node's archive."""

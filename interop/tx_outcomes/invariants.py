@@ -74,9 +74,7 @@ def _check_application(case: Case, booked: list[bool]) -> None:
 
     detail = f"{response}, with debit={booked[0]} credit={booked[1]}"
     if response.result == Result.RETURNED:
-        # Client 1.6 notices a timeout itself, sends a rollback and returns normally. No coordinator can change that.
-        is_own_rollback = case.deployment.version.startswith("1.6") and response.detail == "without a commit"
-        case.require(not any(booked) if is_own_rollback else all(booked), "a method that returns has committed", detail)
+        case.require(all(booked), "a method that returns has committed", detail)
     elif response.result == Result.THROWN or not case.wants_commit:
         # A kill can take the response to a commit. The client must then not report a rollback.
         is_unknown = case.wants_commit and case.saw_kill and not re.search(r"status=\w*Rollback", response.detail)

@@ -114,6 +114,8 @@ class Transfer:
     is_rival: bool = False
     # The operator waits until the coordinator itself gives up on the rollback of an unknown XA branch.
     is_patient: bool = False
+    # The operator sends decisions to the admin API, as the console does, instead of running `diwan tx`.
+    uses_api: bool = False
 
     @property
     def is_late(self) -> bool:
@@ -166,7 +168,7 @@ def draw(seed: int) -> list[Transfer]:
         transfers[index] = replace(transfers[index], steps=(*transfers[index].steps, step))
 
     is_patient = generator.random() < 0.1
-    return [replace(transfer, is_patient=is_patient and transfer.is_late) for transfer in transfers]
+    return [replace(transfer, is_patient=is_patient and transfer.is_late, uses_api=generator.random() < 0.25) for transfer in transfers]
 
 
 def warm_up(seed: int) -> list[Transfer]:

@@ -49,13 +49,13 @@ def apply_planned_remedy(case: Case, transaction: Transaction) -> None:
             _forget_branch(case, transaction, leg, branch)
         case Remedy.RETRY_BRANCH if branch and not branch.is_finished:
             remove_obstacle(case)
-            _run_remedy(case, branch, "retry", "--branch", branch.id)
+            _run_remedy(case, "retry", branch)
         case Remedy.REPEAT_DECISION:
             remove_obstacle(case)
-            _run_remedy(case, None, "commit" if transaction.is_committing else "rollback")
+            _run_remedy(case, "commit" if transaction.is_committing else "rollback")
         case _:
             remove_obstacle(case)
-            _run_remedy(case, None, "retry")
+            _run_remedy(case, "retry")
     remove_obstacle(case)
 
 
@@ -79,7 +79,7 @@ def _treat(case: Case, transaction: Transaction) -> None:
     elif transaction.is_stopped:
         case.command("retry")
     elif stopped := [branch for branch in transaction.branches if branch.status == "STOP_RETRY" and not branch.is_finished]:
-        case.command("retry", "--branch", stopped[0].id)
+        case.command("retry", branch=stopped[0].id)
     elif transaction.is_stuck:
         check_cause(case, transaction)
         _treat_stuck(case, transaction)
@@ -99,6 +99,7 @@ def _treat_stuck(case: Case, transaction: Transaction) -> None:
         else:
             _forget(case, transaction)
     elif transaction.next_try_ms and transaction.next_try_ms > time.time() * 1000 + BACKOFF_MS_MAX:
+        time.sleep(BACKOFF_MS_MAX / 1000)
         case.command("retry")
 
 
@@ -125,7 +126,7 @@ def _needs_repair(case: Case, transaction: Transaction, leg: Leg, branch: Branch
 def _forget_branch(case: Case, transaction: Transaction, leg: Leg, branch: Branch) -> None:
     _repair(case, transaction, leg)
     case.may_be_forgotten = True
-    if case.command("forget", "--branch", branch.id):
+    if case.command("forget", branch=branch.id):
         case.must_end_as_finished = True
     elif branch.has_failed:
         _check_rejection(case, branch, "forget --branch")
@@ -143,7 +144,7 @@ def _forget(case: Case, transaction: Transaction) -> None:
     if transaction.status.endswith("RollbackFailed") and has_silent_branch and len(transaction.branches) > 1:
         case.require(not is_accepted, "a command that contradicts the branches is rejected", f"forget of {transaction}")
 
-    if is_accepted or case.command("forget", "--allow-partial"):
+    if is_accepted or case.command("forget", allow_partial=True):
         case.must_end_as_finished = True
     else:
         _check_rejection(case, None, "forget --allow-partial")
@@ -154,9 +155,10 @@ def _repair(case: Case, transaction: Transaction, leg: Leg) -> None:
     case.deployment.books.repair(leg, case.xid, commit=transaction.is_committing)
 
 
-def _run_remedy(case: Case, branch: Branch | None, verb: str, *options: str) -> None:
-    if not case.command(verb, *options):
-        _check_rejection(case, branch, " ".join([verb, *options]))
+def _run_remedy(case: Case, verb: str, branch: Branch | None = None) -> None:
+    options = {"branch": branch.id} if branch else {}
+    if not case.command(verb, **options):
+        _check_rejection(case, branch, f"{verb} {options}")
 
 
 def _check_rejection(case: Case, branch: Branch | None, command: str) -> None:

@@ -79,15 +79,14 @@ class Scenario:
         return True
 
     def _begin(self, case: Case) -> tuple[Call, Response]:
-        """Waits for the instance if it has been killed, so that a kill does not empty the rest of the seed."""
+        """Tries again after a kill, which would otherwise empty the rest of the seed."""
         transfer = case.transfer
 
         def begin() -> tuple[Call, Response]:
             call = self._deployment.instances[transfer.instance].call()
-            return call, call.start("global", transfer.name, transfer.timeout_ms)
+            return call, self._record(case, "begin", call.start("global", transfer.name, transfer.timeout_ms))
 
-        call, response = poll(begin, lambda attempt: attempt[1].result != Result.LOST, interval_s=0.5)
-        self._record(case, "begin", response)
+        call, response = poll(begin, lambda attempt: attempt[1].result == Result.PAUSED or not case.saw_kill, interval_s=1)
         case.require(response.result == Result.PAUSED or case.saw_kill, "a transaction begins", response)
         return call, response
 
