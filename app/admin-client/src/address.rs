@@ -73,6 +73,12 @@ impl Address {
         }
     }
 
+    /// Returns a string that [`Self::parse`] turns into this address.
+    pub fn to_argument(&self) -> String {
+        let scheme = if self.login.is_some() { "https://" } else { "" };
+        format!("{scheme}{}", self.authority)
+    }
+
     /// Returns the server to connect to.
     ///
     /// The node rejects a `Host` header with an unknown name, as a defence against DNS rebinding.

@@ -4,13 +4,15 @@ use clap::{Arg, Args};
 use diwan_app_admin_client::{Address, AddressError};
 use diwan_wire_admin::ListQuery;
 
+pub(crate) const DEFAULT_ADMIN: &str = "127.0.0.1:8790";
+
 /// The options that select a node and the output format.
 #[derive(Args)]
 #[command(next_display_order = 100)]
 pub(crate) struct Node {
     /// Admin API of the node: HOST, HOST:PORT or a URL; https:// logs in with $DIWAN_USER and $DIWAN_PASSWORD
     #[arg(long, value_name = "ADDRESS", global = true)]
-    #[arg(default_value = "127.0.0.1:8790", value_parser = parse_admin_address)]
+    #[arg(default_value = DEFAULT_ADMIN, value_parser = parse_admin_address)]
     pub(crate) admin: Address,
     /// Print JSON instead of text
     #[arg(long, global = true)]

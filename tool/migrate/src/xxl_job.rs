@@ -10,8 +10,8 @@ use diwan_app_admin_client::{Address, Request};
 use diwan_core_http::Method;
 use diwan_core_terminal::{columns, format_count, print_text, read_text, replace_control_chars};
 use diwan_wire_admin::job::{JobImport, JobImportQuery, JobImportResult};
+use diwan_wire_mysql::MySqlUrl;
 use diwan_wire_xxl::Database;
-use percent_encoding::percent_decode_str;
 
 use crate::{DatabaseError, Error};
 
@@ -69,20 +69,18 @@ pub(crate) async fn migrate_xxl_job(
         .as_ref()
         .or(arguments.dump.as_ref())
         .map_or("", String::as_str);
-    let url = source.strip_prefix("jdbc:").unwrap_or(source);
     let zone = arguments.zone.as_deref();
 
-    let import = match url
-        .strip_prefix("mysql://")
-        .or(url.strip_prefix("mariadb://"))
-    {
-        Some(url) => {
-            let MySqlUrl {
-                user,
-                password,
-                location,
-                options,
-            } = MySqlUrl::parse(url);
+    let import = match MySqlUrl::parse(source) {
+        Some(MySqlUrl {
+            user,
+            password,
+            mut location,
+            options,
+        }) => {
+            if !location.contains('/') {
+                location += "/xxl_job";
+            }
 
             let password_file_text = arguments
                 .from_password_file
@@ -160,48 +158,6 @@ fn read_dump(name: &str) -> Result<Database, Error> {
     database.map_err(|error| Error::XxlJob(name.to_owned(), error))
 }
 
-#[derive(Debug, PartialEq, Eq)]
-struct MySqlUrl {
-    user: String,
-    password: String,
-    /// `HOST:PORT/DATABASE`, which is safe to print.
-    location: String,
-    /// The options of Connector/J, such as `sslMode`.
-    options: String,
-}
-
-impl MySqlUrl {
-    /// Parses a URL without its scheme. The user can also be an option, as in a JDBC URL.
-    fn parse(url: &str) -> Self {
-        // A password may contain `?` and `@`, and an option may contain `@`.
-        let query = url
-            .match_indices('?')
-            .map(|(index, _)| index)
-            .find(|index| {
-                let host = url[..*index].rsplit('@').next().unwrap_or_default();
-                host.contains('/') || !url[*index..].contains('@')
-            });
-        let (url, options) = query.map_or((url, ""), |index| (&url[..index], &url[index + 1..]));
-
-        let option = |name: &str| options.split('&').find_map(|pair| pair.strip_prefix(name));
-        let (login, location) = url.rsplit_once('@').unwrap_or(("", url));
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let location = location.trim_end_matches('/');
-
-        Self {
-            user: decode(option("user=").unwrap_or(user)),
-            password: decode(option("password=").unwrap_or(password)),
-            location: if location.contains('/') {
-                location.to_owned()
-            } else {
-                format!("{location}/xxl_job")
-            },
-            options: options.to_owned(),
-        }
-    }
-}
-
 /// Sends an import to a node, and prints its result.
 ///
 /// # Errors
@@ -250,30 +206,4 @@ pub async fn import_jobs(
 
     print_text(&text);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn printable_location_never_contains_the_password() {
-        for (url, user, password, location) in [
-            ("ann:s%2F@db:3307/jobs", "ann", "s/", "db:3307/jobs"),
-            (
-                "ann:a@b?c@db/jobs?sslMode=REQUIRED",
-                "ann",
-                "a@b?c",
-                "db/jobs",
-            ),
-            ("db/jobs?user=ann&password=a@b", "ann", "a@b", "db/jobs"),
-            ("ann@db", "ann", "", "db/xxl_job"),
-        ] {
-            let url = MySqlUrl::parse(url);
-            assert_eq!(
-                (&*url.user, &*url.password, &*url.location),
-                (user, password, location)
-            );
-        }
-    }
 }

@@ -17,6 +17,7 @@ mod packet;
 mod reader;
 mod response;
 pub mod rsa;
+mod url;
 
 pub use auth_reply::{AuthReply, write_error};
 pub use bulk::BulkExecute;
@@ -34,3 +35,4 @@ pub use response::{
     OkPacket, ServerError, ServerStatus, SessionChange, read_column_count, read_text_row,
     write_column_count, write_text_row,
 };
+pub use url::MySqlUrl;

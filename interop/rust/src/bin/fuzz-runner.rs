@@ -64,6 +64,8 @@ enum CorpusKind {
     Apollo,
     /// SQL dumps of Nacos' database.
     NacosDump,
+    /// Undo logs of Seata's clients.
+    UndoLog,
     /// RocketMQ's ACLs, and the messages of its name server.
     RocketMqAcl,
     /// Dumps of XXL-JOB's database, and its Hessian calls.
@@ -104,7 +106,7 @@ enum CorpusKind {
     Lanes,
 }
 
-const TARGETS: [FuzzTarget; 43] = [
+const TARGETS: [FuzzTarget; 44] = [
     FuzzTarget {
         name: "forwarded",
         run: diwan_core_net::fuzz::fuzz_forwarded_for,
@@ -179,6 +181,11 @@ const TARGETS: [FuzzTarget; 43] = [
         name: "dump",
         run: diwan_tool_migrate::fuzz::fuzz_nacos_dump,
         corpus_kind: CorpusKind::NacosDump,
+    },
+    FuzzTarget {
+        name: "undo",
+        run: diwan_tool_tx_explain::fuzz::fuzz_undo_log,
+        corpus_kind: CorpusKind::UndoLog,
     },
     FuzzTarget {
         name: "acl",
@@ -528,6 +535,7 @@ fn load_corpus(kind: CorpusKind, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         CorpusKind::Queues => return diwan_service_mq::fuzz::seed_inputs(),
         CorpusKind::Apollo => return diwan_tool_migrate::fuzz::apollo_seeds(),
         CorpusKind::NacosDump => return diwan_tool_migrate::fuzz::nacos_dump_seeds(),
+        CorpusKind::UndoLog => return diwan_tool_tx_explain::fuzz::undo_log_seeds(),
         CorpusKind::RocketMqAcl => return diwan_tool_migrate::fuzz::rocketmq_seeds(),
         CorpusKind::Xxl => return diwan_wire_xxl::fuzz::seed_inputs(),
         CorpusKind::Jobs => return diwan_service_job::fuzz::job_seeds(),

@@ -1,13 +1,16 @@
 //! `diwan tx`: lists distributed transactions and applies decisions to them.
 
+#[cfg(feature = "db")]
+mod explain;
+
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_core_terminal::time::format_age;
-use diwan_core_terminal::{TableCell as _, columns};
+use diwan_core_terminal::{TableCell as _, columns, replace_control_chars};
 use diwan_wire_admin::tx::{
-    Branches, DecisionQuery, DecisionResult, LockList, Transaction, TransactionList,
-    TransactionQuery,
+    Branches, ContendedRowList, DecisionQuery, DecisionResult, LockList, Transaction,
+    TransactionList, TransactionQuery,
 };
 
 use super::{Result, RunCommand};
@@ -43,19 +46,37 @@ enum Command {
         #[command(flatten)]
         filter: Filter,
     },
-    /// Show a transaction and its branches
+    /// Show a transaction, and its branches with their last responses
     #[command(alias = "show")]
     Get(Xid),
-    /// Retry the commit or rollback of the branches now, also after `stop`
+    /// Show why a transaction is stuck, with the SQL and commands for each way out; changes nothing
+    #[cfg(feature = "db")]
+    Explain(explain::Explain),
+    /// Call the unfinished branches again now, also after a failure or `stop`
     Retry(Target),
-    /// Commit a transaction
-    Commit(Xid),
-    /// Roll back a transaction
-    Rollback(Xid),
+    /// Commit a transaction; an undecided one with branches, or a rollback, needs --allow-partial
+    Commit {
+        #[command(flatten)]
+        xid: Xid,
+        #[command(flatten)]
+        partial: Partial,
+    },
+    /// Roll back a transaction; reversing a commit needs --allow-partial
+    Rollback {
+        #[command(flatten)]
+        xid: Xid,
+        #[command(flatten)]
+        partial: Partial,
+    },
     /// Stop retrying the commit or rollback until `retry` or a new decision
     Stop(Target),
-    /// Finish without calling the resource managers, and release the locks; repair the data first
-    Forget(Target),
+    /// Finish a transaction or branch without calling it, and release its locks; repair the data first
+    Forget {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        partial: Partial,
+    },
     /// Release the lock on one row; a later rollback can then conflict with other writers
     Unlock {
         #[command(flatten)]
@@ -67,7 +88,7 @@ enum Command {
         #[arg(long)]
         row: String,
     },
-    /// Show the global row locks
+    /// Show the global row locks and their conflicts
     #[command(subcommand)]
     Lock(Lock),
     /// Released spelling of `lock list`
@@ -79,13 +100,15 @@ enum Command {
 enum Lock {
     /// List the locked rows with the transaction that holds each one
     List(Locks),
+    /// List the rows with the most lock conflicts, as counted by the current leader
+    Contended(Locks),
 }
 
 #[derive(Args)]
 #[command(mut_arg("limit", with_default("100")))]
 #[command(mut_arg(
     "filter",
-    with_help("List only locks whose resource or row contains this string")
+    with_help("List only entries whose resource or row contains this string")
 ))]
 struct Locks {
     #[command(flatten)]
@@ -108,6 +131,13 @@ struct Target {
     branch: Option<i64>,
 }
 
+#[derive(Args, Default)]
+struct Partial {
+    /// Apply the command even if only a part of the transaction takes effect; repair the data by hand
+    #[arg(long)]
+    allow_partial: bool,
+}
+
 impl RunCommand for Tx {
     const ABOUT: &'static str = "Inspect AT, TCC and XA transactions, and resolve stuck ones";
 
@@ -121,8 +151,9 @@ impl RunCommand for Tx {
                 format!("The status of transaction {xid} is now {status}\n")
             })
         };
-        let branch = |branch| DecisionQuery {
+        let scope = |branch, Partial { allow_partial }| DecisionQuery {
             branch,
+            allow_partial,
             ..DecisionQuery::default()
         };
 
@@ -145,24 +176,36 @@ impl RunCommand for Tx {
                     .print(format_transactions)
             }
             Command::Get(Xid { xid }) => api.get(&["transactions", &xid]).print(format_transaction),
-            Command::Retry(target) => decide(target.xid, "retry", branch(target.branch)),
-            Command::Commit(xid) => decide(xid, "commit", branch(None)),
-            Command::Rollback(xid) => decide(xid, "rollback", branch(None)),
-            Command::Stop(target) => decide(target.xid, "stop", branch(target.branch)),
-            Command::Forget(target) => decide(target.xid, "forget", branch(target.branch)),
+            #[cfg(feature = "db")]
+            Command::Explain(explain) => explain.run(api),
+            Command::Retry(Target { xid, branch }) => {
+                decide(xid, "retry", scope(branch, Partial::default()))
+            }
+            Command::Commit { xid, partial } => decide(xid, "commit", scope(None, partial)),
+            Command::Rollback { xid, partial } => decide(xid, "rollback", scope(None, partial)),
+            Command::Stop(Target { xid, branch }) => {
+                decide(xid, "stop", scope(branch, Partial::default()))
+            }
+            Command::Forget { target, partial } => {
+                decide(target.xid, "forget", scope(target.branch, partial))
+            }
             Command::Unlock { xid, resource, row } => decide(
                 xid,
                 "unlock",
                 DecisionQuery {
                     resource,
                     row,
-                    branch: None,
+                    ..DecisionQuery::default()
                 },
             ),
             Command::Lock(Lock::List(list)) | Command::Locks(list) => api
                 .get(&["locks"])
                 .query(&list.filter.query())
                 .print(format_locks),
+            Command::Lock(Lock::Contended(list)) => api
+                .get(&["locks", "contended"])
+                .query(&list.filter.query())
+                .print(format_contended_rows),
         }?;
         Ok(ExitCode::SUCCESS)
     }
@@ -193,7 +236,7 @@ fn format_transaction(transaction: Transaction) -> String {
     ];
 
     let mut text = fields
-        .map(|(name, value)| format!("{name:12} {value}\n"))
+        .map(|(name, value)| format!("{name:12} {}\n", replace_control_chars(&value)))
         .concat();
 
     if let Branches::List(branches) = transaction.branches
@@ -202,7 +245,7 @@ fn format_transaction(transaction: Transaction) -> String {
         text += &columns!(for entry in branches;
             "BRANCH" => entry.id, "TYPE" => entry.kind, "STATUS" => entry.status,
             "RESOURCE" => entry.resource, "CLIENT" => entry.client, "ROWS" => entry.lock_key,
-            "DATA" => entry.data);
+            "DATA" => entry.data, "LAST RESPONSE" => entry.last_response);
     }
     text
 }
@@ -213,4 +256,14 @@ fn format_locks(list: LockList) -> String {
     }
     columns!(for entry in list.locks;
         "RESOURCE" => entry.resource, "ROW" => entry.row, "XID" => entry.xid, "BRANCH" => entry.branch)
+}
+
+fn format_contended_rows(list: ContendedRowList) -> String {
+    if list.rows.is_empty() {
+        return "no lock conflicts\n".into();
+    }
+    columns!(for entry in list.rows;
+        "RESOURCE" => entry.resource, "ROW" => entry.row, "CONFLICTS" => entry.conflicts,
+        "REJECTIONS" => entry.rejections, "WAITED MS" => entry.waited_ms,
+        "LAST CONFLICT" => format!("{} ago", format_age(entry.idle_ms)))
 }
