@@ -1,17 +1,22 @@
 //! Delivers phase-two calls to the resource managers on this node, and interprets their responses.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
 
 use diwan_wire_seata::{BranchStatus, BranchType};
 use tokio::sync::oneshot;
 
 use super::call::{CallResult, Client};
 use super::peers::{BranchCall, Candidates};
-use super::queue::RequestQueue;
+use super::queue::{ReplyTo, RequestQueue};
+use crate::state::Kind;
 
 /// Number of confirmations that a node remembers.
 const CONFIRMATIONS_MAX: usize = 50_000;
+/// Interval at which a stopping node checks whether its XA calls have returned.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The latest confirmations of XA branches. A database confirms a branch only once, so this node
 /// repeats the confirmation if it has not reached the log, for example because of a failover.
@@ -19,6 +24,10 @@ const CONFIRMATIONS_MAX: usize = 50_000;
 pub(super) struct Confirmations {
     branches: RefCell<BTreeSet<(i64, BranchStatus)>>,
     oldest_first: RefCell<VecDeque<(i64, BranchStatus)>>,
+    /// Number of XA calls that await their response.
+    awaited: Cell<usize>,
+    /// Whether the node is stopping, and therefore starts no more XA calls.
+    is_closed: Cell<bool>,
 }
 
 impl Confirmations {
@@ -89,15 +98,41 @@ impl RequestQueue {
             return None;
         }
 
+        let is_xa = call.kind() == BranchType::Xa;
+        if is_xa && self.confirmations.is_closed.get() {
+            return None;
+        }
+
         let (sender, receiver) = oneshot::channel();
         let done = Box::new(move |result| drop(sender.send(result)));
         channel.call_branch(call.commit, call.to_request(), done);
-        let result = interpret(call, &channel.client(), receiver.await.ok()?);
 
-        if call.kind() == BranchType::Xa && result.status == Some(call.success()) {
+        let awaited = &self.confirmations.awaited;
+        awaited.set(awaited.get() + usize::from(is_xa));
+        let response = receiver.await;
+        awaited.set(awaited.get() - usize::from(is_xa));
+
+        let result = interpret(call, &channel.client(), response.ok()?);
+        if is_xa && result.status == Some(call.success()) {
             self.confirmations.add(call.branch, call.success());
         }
         Some(result)
+    }
+
+    /// Prepares the node's stop, after which an XA confirmation would be lost. `done` is dropped
+    /// once the responses to all XA calls are in the log.
+    pub(super) async fn finish_xa_calls(self: Rc<Self>, done: oneshot::Sender<()>) {
+        let confirmations = &self.confirmations;
+        confirmations.is_closed.set(true);
+        while confirmations.awaited.get() > 0 {
+            tokio::time::sleep(STOP_CHECK_INTERVAL).await;
+        }
+
+        // This operation follows the confirmations into the log.
+        if !confirmations.oldest_first.borrow().is_empty() {
+            let reply = Box::new(move |_| drop(done));
+            self.submit(Kind::Tick(0).into(), ReplyTo::Here(reply));
+        }
     }
 }
 

@@ -34,7 +34,7 @@ use diwan_storage_service_host::{Barrier, Proposer};
 use diwan_wire_seata::GlobalStatus;
 use diwan_wire_seata::frame::MAGIC;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::state::{SharedCoordinator, Signal};
 use contention::Contention;
@@ -44,6 +44,8 @@ use queue::RequestQueue;
 /// Timeout for querying another node's addresses. A node that does not respond is omitted from the
 /// cluster list.
 const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for which a stopping node waits for the responses to its XA calls.
+const XA_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Options for starting a coordinator.
 pub struct Options {
@@ -216,6 +218,12 @@ impl Handle {
 
     /// Closes all connections and stops the coordinator.
     pub async fn stop(&self) {
+        let (done, finished) = oneshot::channel();
+        let _ = self.tasks.send(Box::new(move |queue| {
+            tokio::task::spawn_local(queue.clone().finish_xa_calls(done));
+        }));
+        let _ = tokio::time::timeout(XA_STOP_TIMEOUT, finished).await;
+
         let server = self.server.lock().take();
         if let Some(server) = server {
             server.stop(Duration::from_secs(1)).await;

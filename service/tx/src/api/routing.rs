@@ -164,11 +164,16 @@ impl RequestQueue {
         Some(targets)
     }
 
-    /// Returns `None` if the node is unreachable or no longer has the connection.
+    /// Returns `None` if the node is gone, is unreachable or no longer has the connection.
     async fn call_on_node(&self, node: &str, call: &BranchCall) -> Option<CallResult> {
         let Some(nodes) = self.nodes.as_ref().filter(|nodes| nodes.name != node) else {
             return self.call_local_connection(call).await;
         };
+
+        // In a restored copy, a branch names a node of the original cluster.
+        if !nodes.members.borrow().iter().any(|member| member == node) {
+            return None;
+        }
 
         let request = PeerOperation::Call(call.clone()).into();
         tokio::select! {

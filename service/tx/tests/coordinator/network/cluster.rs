@@ -135,6 +135,15 @@ impl Cluster {
         wait_until(|| self.log.lost_count.load(SeqCst) > 0);
     }
 
+    /// Stops a node, and runs `meanwhile` once the node has begun to stop.
+    pub(super) fn stop(&self, node: usize, meanwhile: impl FnOnce()) {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().build().unwrap().block_on(async {
+            let stopped = self.nodes.wait()[node].stop();
+            tokio::join!(biased; stopped, async { meanwhile() });
+        });
+    }
+
     /// Closes a connection, and waits until its node has noticed that.
     pub(super) fn disconnect(&self, client: Client) {
         let count = || -> usize { self.nodes.wait().iter().map(Handle::connections).sum() };
@@ -230,6 +239,10 @@ impl Client {
 
     pub(super) fn send(&mut self, request: &Message) {
         self.write(Kind::Request, 1, request);
+    }
+
+    pub(super) fn wait_for_data(&self) {
+        self.stream.peek(&mut [0]).unwrap();
     }
 
     pub(super) fn receive(&mut self) -> Message {

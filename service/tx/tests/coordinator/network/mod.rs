@@ -66,6 +66,19 @@ fn an_xa_confirmation_survives_a_failover() {
 }
 
 #[test]
+fn a_stopping_node_waits_for_an_xa_confirmation() {
+    let cluster = Cluster::start();
+    let mut owner = cluster.connect(1, NEW);
+    let xid = owner.begin_with_branch(BranchType::Xa, "");
+
+    let mut manager = cluster.connect(0, NEW);
+    manager.send(&commit(&xid));
+    owner.wait_for_data();
+    cluster.stop(1, || owner.respond_to_commit(Done));
+    assert_eq!(manager.receive_commit_status(), GlobalStatus::Committed);
+}
+
+#[test]
 fn a_registration_waits_for_its_lock_through_a_follower_and_a_failover() {
     for (has_failover, decision, version, error) in [
         (false, Message::GlobalCommit as fn(_) -> _, NEW, None),
