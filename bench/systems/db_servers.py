@@ -1,6 +1,7 @@
 """The databases and the proxies of the database proxy's benchmark."""
 
 import getpass
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from runner import BENCH
@@ -36,9 +37,9 @@ def client_command(port: int, database: str, sql: str) -> list[str]:
     return ["mariadb", "--no-defaults", "-h", "127.0.0.1", "-P", str(port), "-u", USER, f"-p{PASSWORD}", "-N", "--quick", database, "-e", sql]
 
 
-def start_databases(run: Run) -> None:
+def start_databases(run: Run, ports: Sequence[int] = DATABASE_PORTS) -> None:
     """Starts MariaDB servers that sync at every commit."""
-    for number, port in enumerate(DATABASE_PORTS, 1):
+    for number, port in enumerate(ports, 1):
         directory = run.directory()
         common = ["--no-defaults", f"--datadir={directory}/data", f"--user={getpass.getuser()}"]
         output_of("mariadb-install-db", *common, "--skip-test-db", "--auth-root-authentication-method=normal")

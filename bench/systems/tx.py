@@ -10,6 +10,7 @@ from runner.results import DIWAN, Figure, Figures
 from testkit import free_port, free_ports
 
 from .node import time_start_ms
+from .tx_at import compare_at
 
 METHOD = """Compared with Seata 2.0.0. Each transaction is an empty begin and commit. Diwan responds once the transaction is finished
 and on disk, and Seata's file store responds before either. The *null* server responds immediately, so it shows the limit of the
@@ -68,11 +69,12 @@ def measure(run: Run) -> None:
         products = {product: partial(measure_java_client, run, *server) for product, server in servers.items()}
         run.compare("Java client", products, jvms=[FILE_STORE, RAFT_STORE])
         run.compare("Rust generator", {DIWAN: partial(measure_native_client, run, *servers[DIWAN])})
+        compare_at(run, {product: servers[product] for product in (DIWAN, FILE_STORE)}, jvms=[FILE_STORE])
 
     run.compare("Size", {DIWAN: partial(measure_open_transactions, run)})
 
 
 BENCHMARK = Benchmark(
-    METHOD, measure, ["diwan", "txload", "txnull"], ["seata"], partial(build_with_maven, BENCH / "seata-server"),
+    METHOD, measure, ["diwan", "txload", "txnull"], ["seata", "mariadb"], partial(build_with_maven, BENCH / "seata-server"),
     Headline("Transaction: Seata's file store", f"64 in flight: {CPU.name}", FILE_STORE),
 )
