@@ -31,6 +31,35 @@ test("task 24: see the global locks and release one", async (page) => {
   await submit(dialog);
   assert.ok(await lockRows(node, waiter, RESOURCE, "stock:7"));
   assert.ok(!(await lockRows(node, waiter, RESOURCE, "stock:8")));
+
+  await open(page, "/transactions?tab=contended");
+  await until("both contended rows", async () => (await page.locator("tbody tr", { hasText: RESOURCE }).count()) === 2);
+});
+
+test("skipping a branch that has not failed needs a second confirmation", async (page) => {
+  const xid = await beginTransaction(node, "transfer", "bank");
+  await lockRows(node, xid, "jdbc:mysql://db/debits", "account:1");
+  await lockRows(node, xid, "jdbc:mysql://db/credits", "account:1");
+  await node.api("POST", `/tx/v1/transactions/${xid}/rollback`);
+  await until("the transaction to be stuck", async () => (await transaction(xid)).stuck);
+  const credit = async () => (await transaction(xid)).branches.find(({ resource }) => resource.endsWith("credits"));
+
+  await open(page, `/transactions/${encodeURIComponent(xid)}`);
+  await shows(page, `diwan tx explain ${xid} --database mysql://USER@db/debits --database mysql://USER@db/credits`);
+  const branch = row(page.getByRole("table", { name: "Branches" }), "db/credits");
+  await shows(branch, (await credit()).last_response);
+  await submit(await openDialog(branch, "Retry branch"));
+
+  await (await openDialog(branch, "Skip branch")).getByRole("button", { name: "Skip branch" }).click();
+  const override = page.getByRole("dialog", { name: "Rejected: Skip branch" });
+  await shows(override, "has not reported a failure");
+  assert.ok(await override.getByRole("button", { name: "Apply anyway" }).isDisabled());
+  assert.ok(!(await credit()).finished);
+
+  await override.getByLabel("I will repair the data myself").check();
+  await submit(override);
+  assert.ok((await credit()).finished);
+  await node.api("POST", `/tx/v1/transactions/${xid}/forget?allow_partial=true`);
 });
 
 test("an open transaction can be found by application and rolled back", async (page) => {
@@ -48,7 +77,7 @@ test("an open transaction can be found by application and rolled back", async (p
 test("the transaction and saga pages are accessible, and markup stays text", async (page) => {
   await until("the transaction to be stuck", async () => (await transaction(stuck)).stuck);
   const sagas = ["/sagas", "/sagas/P-91", "/sagas/machines/wait"];
-  await checkPages(page, ["/transactions", `/transactions/${encodeURIComponent(stuck)}`, ...sagas, "/"]);
+  await checkPages(page, ["/transactions", "/transactions?tab=contended", `/transactions/${encodeURIComponent(stuck)}`, ...sagas, "/"]);
   for (const problem of ["1 transaction is waiting for a branch", "1 saga is stuck", "1 saga is retrying a failed call"])
     await shows(page, problem);
   await shows(page, /Started .*, next retry in/);
@@ -59,7 +88,7 @@ test("stuck transactions can be retried together, and marked as resolved", async
   await shows(row(page, stuck), "Retrying");
   await page.getByRole("checkbox", { name: "Select all rows" }).check();
   await submit(await openDialog(page, "Retry now"));
-  assert.equal((await node.get("/audit?contains=/retry")).changes.length, 1);
+  assert.equal((await node.get(`/audit?contains=${stuck.split(":").at(-1)}/retry`)).changes.length, 1);
 
   await open(page, `/transactions/${encodeURIComponent(stuck)}`);
   await shows(page, `Waiting for ${ABSENT_RESOURCE}.`);

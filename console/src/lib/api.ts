@@ -148,6 +148,10 @@ export interface Branch {
   lock_key: string;
   /** The application's data. */
   data: string;
+  /** The result of the last phase-two call. Empty if the branch has not been called, or if the */
+  last_response: string;
+  /** Whether the coordinator no longer calls the branch. */
+  finished: boolean;
 }
 
 /** A transaction's branches: only their number in list responses, and the full list for a single */
@@ -357,6 +361,28 @@ export interface ConsumerGroupSettings {
   /** The delay before each retry. */
   retry_ms: number[];
   attributes: Record<string, string>;
+}
+
+/** A row whose global lock transactions have competed for. */
+export interface ContendedRow {
+  resource: string;
+  /** The row, as `table:key`. */
+  row: string;
+  /** The number of requests that found the row locked. */
+  conflicts: number;
+  /** The number of those requests that were rejected. A client may repeat a rejected request. */
+  rejections: number;
+  /** The total time for which requests have waited for the row. */
+  waited_ms: number;
+  /** The time since the last conflict. */
+  idle_ms: number;
+}
+
+export interface ContendedRowList {
+  /** The rows with the most conflicts first. */
+  rows: ContendedRow[];
+  more: boolean;
+  total: number | null;
 }
 
 export interface Database {

@@ -1,7 +1,8 @@
 <script lang="ts">
-  import { cli, clock, common, formatDuration, formatRelative, href, links, live, path, post, url } from "../../lib";
-  import type { Transaction } from "../../lib/api";
-  import { Action, Badge, Card, Detail, Details, History, Icon, Load, Notice, Page, Table, Tabs, Time } from "../../ui";
+  import { cli, clock, common, formatDuration, formatRelative, href, links, live, path } from "../../lib";
+  import type { Branch, Transaction } from "../../lib/api";
+  import { Badge, Card, Command, Detail, Details, History, Icon, Load, Notice, Page, Table, Tabs, Time } from "../../ui";
+  import DecisionAction from "./DecisionAction.svelte";
   import Locks from "./Locks.svelte";
   import { m } from "./messages";
   import RetryAction from "./RetryAction.svelte";
@@ -13,12 +14,14 @@
   const resource = live<Transaction>(() => base);
   const name = $derived(resource.data?.name ? `${resource.data.name.slice(0, 100)} (${xid})` : xid);
   const tabs = [{ id: "details", label: common.details }, { id: "history", label: common.history }];
-  const columns = [m.resource, common.type, common.status, m.branchId, m.client, m.lockKeys, { title: common.actions, hideTitle: true }];
+  const columns = [m.resource, common.type, common.status, m.lastResponse, m.lockKeys, { title: common.actions, hideTitle: true }];
 
-  const decision = (verb: string, branch?: string) => ({
-    command: cli("tx", verb, xid, { branch }),
-    run: () => post(url(`${base}/${verb}`, { branch })),
-  });
+  /** Returns the command that explains the transaction, with a placeholder for the user of each database. */
+  function explainCommand(branches: Branch[]): string {
+    const locations = branches.map(({ finished, resource }) => !finished && /^jdbc:(?:mysql|mariadb):\/\/([^?]+)/.exec(resource)?.[1]);
+    const database = [...new Set(locations)].filter(Boolean).map((location) => `mysql://USER@${location}`);
+    return cli("tx", "explain", xid, { database, "database-password-file": database.length > 0 && "FILE" });
+  }
 </script>
 
 <Page title={resource.data?.name || xid} crumbs={[{ label: m.title, href: href("transactions") }]}>
@@ -31,11 +34,13 @@
         <Icon name="trace" size={14} />{m.viewTraces}
       </a>
       {#if isFinishing(resource.data)}
-        <Action danger label={m.forget} effect={m.forgetEffect(name)} done={m.resolved} {...decision("forget")} />
-        {#if resource.data.next_try_ms}<Action label={m.stop} effect={m.stopEffect(name)} done={m.stopped} {...decision("stop")} />{/if}
+        <DecisionAction {xid} verb="forget" danger label={m.forget} effect={m.forgetEffect(name)} done={m.resolved} />
+        {#if resource.data.next_try_ms}
+          <DecisionAction {xid} verb="stop" label={m.stop} effect={m.stopEffect(name)} done={m.stopped} />
+        {/if}
         <RetryAction xids={[xid]} />
       {:else if !resource.data.ended_ms}
-        <Action danger label={m.rollBack} effect={m.rollBackEffect(name)} done={m.rollBackStarted} {...decision("rollback")} />
+        <DecisionAction {xid} verb="rollback" danger label={m.rollBack} effect={m.rollBackEffect(name)} done={m.rollBackStarted} />
       {/if}
     {/if}
   {/snippet}
@@ -61,6 +66,9 @@
       <p lang="en">{transaction.trouble}</p>
     </Notice>
   {/if}
+  {#if transaction.stuck && !transaction.ended_ms}
+    <div class="stack tight"><span class="muted small">{m.explainHint}</span><Command command={explainCommand(branches)} /></div>
+  {/if}
   <Card>
     <Details>
       <Detail label={m.xid} value={transaction.xid} mono copy wide />
@@ -78,21 +86,36 @@
   <Table label={m.branches} heading rows={branches} {columns} key={(branch) => branch.id_text} empty={m.noBranches}>
     {#snippet row(branch)}
       {@const [tone, label] = branchStatus(branch, transaction)}
-      <td class="mono"><span class="truncate" title={branch.resource}>{branch.resource}</span></td>
+      <td class="mono">
+        <span class="truncate" title={branch.resource}>{branch.resource}</span>
+        <span class="truncate muted" title={`${m.client}: ${branch.client}`}>{branch.client}</span>
+        <span class="muted nowrap" title={m.branchId}>{branch.id_text}</span>
+      </td>
       <td>{branch.type}</td>
       <td><Badge {tone} title={branch.status}>{label}</Badge></td>
-      <td class="mono muted nowrap">{branch.id_text}</td>
-      <td class="mono muted"><span class="truncate">{branch.client}</span></td>
+      <td class="small response" lang="en">{branch.last_response}</td>
       <td class="mono muted"><span class="truncate" title={branch.lock_key}>{branch.lock_key}</span></td>
       <td class="actions">
-        {#if isFinishing(transaction) && (tone === "warn" || tone === "bad")}
-          <Action
-            small
+        {#if isFinishing(transaction) && !branch.finished && branch.type !== "SAGA"}
+          {@const id = branch.id_text}
+          {#if branch.last_response || branch.status === "STOP_RETRY"}
+            <DecisionAction
+              {xid}
+              verb="retry"
+              branch={id}
+              label={m.retryBranch}
+              effect={m.retryBranchEffect(id, branch.resource)}
+              done={m.retriedBranch}
+            />
+          {/if}
+          <DecisionAction
+            {xid}
+            verb="forget"
+            branch={id}
             danger
             label={m.forgetBranch}
-            effect={m.forgetBranchEffect(branch.id_text, branch.resource)}
+            effect={m.forgetBranchEffect(id, branch.resource)}
             done={m.skippedBranch}
-            {...decision("forget", branch.id_text)}
           />
         {/if}
       </td>
@@ -100,3 +123,7 @@
   </Table>
   {#if !transaction.ended_ms}<Locks xid={transaction.xid} />{/if}
 {/snippet}
+
+<style>
+  .response { min-width: 180px; overflow-wrap: anywhere; }
+</style>

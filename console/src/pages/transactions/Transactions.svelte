@@ -2,6 +2,7 @@
   import { live, route } from "../../lib";
   import type { LockList, TransactionList } from "../../lib/api";
   import { Page, Tabs } from "../../ui";
+  import ContendedRows from "./ContendedRows.svelte";
   import Locks from "./Locks.svelte";
   import { m } from "./messages";
   import TransactionPage from "./TransactionPage.svelte";
@@ -15,6 +16,7 @@
     { id: "stuck", label: m.stuck, count: stuck.data?.total },
     { id: "finished", label: m.finished },
     { id: "locks", label: m.locks, count: locks.data?.locked },
+    { id: "contended", label: m.contended },
   ]);
 </script>
 
@@ -24,7 +26,9 @@
   <Page title={m.title} subtitle={m.subtitle}>
     <Tabs {tabs}>
       {#snippet children(tab)}
-        {#if tab === "locks"}<Locks />{:else}<TransactionTable stuck={tab === "stuck"} ended={tab === "finished"} />{/if}
+        {#if tab === "locks"}<Locks />
+        {:else if tab === "contended"}<ContendedRows />
+        {:else}<TransactionTable stuck={tab === "stuck"} ended={tab === "finished"} />{/if}
       {/snippet}
     </Tabs>
   </Page>

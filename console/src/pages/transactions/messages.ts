@@ -21,6 +21,11 @@ export const m = defineMessages({
   resource: ["Resource", "资源"],
   client: ["Client", "客户端"],
   lockKeys: ["Lock keys", "锁定的键"],
+  lastResponse: ["Last response", "最近一次响应"],
+  explainHint: [
+    "This command shows the cause and each way out, and changes nothing:",
+    "以下命令会显示原因和各种处理办法，不会修改任何数据：",
+  ],
   allStatuses: ["All statuses", "全部状态"],
   empty: ["No transactions found", "没有找到事务"],
   noBranches: ["No branch has registered", "没有注册的分支事务"],
@@ -76,6 +81,19 @@ export const m = defineMessages({
     (id, resource) => `事务将在不处理 ${resource} 上分支 ${id} 的情况下结束，请先修复该分支的数据。`,
   ],
   skippedBranch: ["Skipped the branch", "已跳过分支"],
+  retryBranch: ["Retry branch", "重试分支"],
+  retryBranchEffect: [
+    (id: string, resource: string) => `The commit or rollback is sent again to branch ${id} on ${resource}. The decision does not change.`,
+    (id, resource) => `将向 ${resource} 上的分支 ${id} 重新发送提交或回滚请求，事务的决议不变。`,
+  ],
+  retriedBranch: ["Retrying the branch", "正在重试分支"],
+  overrideTitle: [(action: string) => `Rejected: ${action}`, (action) => `操作被拒绝：${action}`],
+  overrideEffect: [
+    "Nothing has changed. If you apply the decision anyway, only a part of the transaction may take effect.",
+    "尚未做任何更改。如果仍然执行，事务可能只有一部分生效。",
+  ],
+  acceptPartial: ["I will repair the data myself", "我将自行修复数据"],
+  override: ["Apply anyway", "仍然执行"],
 
   table: ["Table", "表名"],
   key: ["Primary key", "主键"],
@@ -89,4 +107,13 @@ export const m = defineMessages({
     (rows) => `其他事务将可以修改 ${rows}，持有者之后的回滚可能与这些修改冲突。`,
   ],
   released: [(count: number) => `Released ${plural(count, "lock")}`, (count) => `已释放 ${count} 个全局锁`],
+
+  contended: ["Contended rows", "热点行"],
+  searchRows: ["Search row or resource", "搜索行或资源"],
+  conflicts: ["Conflicts", "冲突次数"],
+  rejections: ["Rejections", "拒绝次数"],
+  waited: ["Total wait", "累计等待"],
+  sinceConflict: ["Since last conflict", "距最近一次冲突"],
+  noConflicts: ["No lock conflicts", "没有锁冲突"],
+  conflictsHint: ["The counts start again when the leader changes.", "Leader 变更后会重新计数。"],
 });

@@ -29,12 +29,13 @@ export function transactionStatus({ status, stuck, next_try_ms }: Transaction): 
 }
 
 /** The tone is `warn` for a branch that the coordinator is waiting for. */
-export function branchStatus({ status }: Branch, transaction: Transaction): [Tone, string] {
+export function branchStatus({ status, finished }: Branch, transaction: Transaction): [Tone, string] {
   if (/Committed|RDONLY/.test(status)) return ["good", m.committed];
   if (/Rollbacked/.test(status)) return ["neutral", m.rolledBack];
-  if (/Unretryable/.test(status)) return ["bad", m.manual];
   if (/PhaseOne_(Failed|Timeout)/.test(status)) return ["bad", m.failed];
-  if (transaction.ended_ms) return ["neutral", m.notNotified];
+  if (finished) return ["neutral", /Failed/.test(status) ? m.resolved : m.notNotified];
+  if (/Unretryable/.test(status)) return ["bad", m.manual];
+  if (status === "STOP_RETRY") return ["bad", m.stopped];
   if (/Retryable/.test(status)) return ["warn", m.retrying];
   return transaction.status === "Begin" ? ["info", m.active] : ["warn", m.pending];
 }
