@@ -168,7 +168,8 @@ def draw(seed: int) -> list[Transfer]:
         transfers[index] = replace(transfers[index], steps=(*transfers[index].steps, step))
 
     is_patient = generator.random() < 0.1
-    return [replace(transfer, is_patient=is_patient and transfer.is_late, uses_api=generator.random() < 0.25) for transfer in transfers]
+    transfers = [replace(transfer, is_patient=is_patient and transfer.is_late, uses_api=generator.random() < 0.25) for transfer in transfers]
+    return [_draw_conflict_with_rollback(generator, f"s{seed}c"), *transfers]
 
 
 def warm_up(seed: int) -> list[Transfer]:
@@ -189,6 +190,13 @@ def _draw_legs(generator: random.Random, transfer: str, account: str, modes: lis
 
 def _draw_step(generator: random.Random, moment: Moment, action: Action) -> Step:
     return Step(moment, action, generator.randrange(2), generator.choice([0, 0, 10, 30, 100]))
+
+
+def _draw_conflict_with_rollback(generator: random.Random, name: str) -> Transfer:
+    """A rival meets a lock whose holder is being rolled back. That has its own error code, which differs between clients."""
+    legs = _draw_legs(generator, name, name, [Mode.AT, Mode.TCC])
+    steps = (_draw_step(generator, Moment.STUCK, Action.RIVAL),)
+    return Transfer(name, generator.randrange(2), legs, Ending.THROW, Obstacle.FAILING, 1, steps, generator.choice(list(Remedy)))
 
 
 def _draw_transfer(generator: random.Random, name: str) -> Transfer:
