@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_wire_seata::{BranchStatus, BranchType};
+use diwan_wire_seata::{BranchEndRequest, BranchStatus, BranchType};
 use tokio::sync::oneshot;
 
-use super::call::{CallResult, Client};
+use super::call::{CallResult, Channel, Client};
 use super::peers::{BranchCall, Candidates};
 use super::queue::{ReplyTo, RequestQueue};
 use crate::state::Kind;
@@ -17,6 +17,9 @@ use crate::state::Kind;
 const CONFIRMATIONS_MAX: usize = 50_000;
 /// Interval at which a stopping node checks whether its XA calls have returned.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Delays in seconds between the repetitions of a rollback that may have come too early. They cover
+/// the default timeout of a transaction and of a row lock in the database.
+const ROLLBACK_REPETITION_DELAYS_S: [u64; 10] = [1, 1, 2, 4, 8, 15, 15, 15, 30, 30];
 
 /// The latest confirmations of XA branches. A database confirms a branch only once, so this node
 /// repeats the confirmation if it has not reached the log, for example because of a failover.
@@ -112,9 +115,13 @@ impl RequestQueue {
         let response = receiver.await;
         awaited.set(awaited.get() - usize::from(is_xa));
 
-        let result = interpret(call, &channel.client(), response.ok()?);
+        let client = channel.client();
+        let result = interpret(call, &client, response.ok()?);
         if is_xa && result.status == Some(call.success()) {
             self.confirmations.add(call.branch, call.success());
+            if !call.commit && client.version.hides_unknown_xa_branch() {
+                tokio::task::spawn_local(repeat_rollback(channel, call.to_request()));
+            }
         }
         Some(result)
     }
@@ -133,6 +140,18 @@ impl RequestQueue {
             let reply = Box::new(move |_| drop(done));
             self.submit(Kind::Tick(0).into(), ReplyTo::Here(reply));
         }
+    }
+}
+
+/// Repeats an XA rollback for a client that also reports success while the branch is still running.
+/// It would then prepare the branch, and keep its rows locked for good.
+async fn repeat_rollback(channel: Rc<Channel>, request: BranchEndRequest) {
+    for delay_s in ROLLBACK_REPETITION_DELAYS_S {
+        tokio::time::sleep(Duration::from_secs(delay_s)).await;
+        if !channel.serves(&request.resource_id) {
+            return;
+        }
+        channel.call_branch(false, request.clone(), Box::new(drop));
     }
 }
 

@@ -273,12 +273,15 @@ impl Client {
         xid
     }
 
-    /// Waits for a request to commit a branch, and responds with `status`.
-    pub(super) fn respond_to_commit(&mut self, status: BranchStatus) {
-        let (id, Message::BranchCommit(end)) = self.read() else {
-            panic!("the client expected the commit of a branch");
+    /// Waits for a phase-two call, and responds with `status`.
+    pub(super) fn respond_to_call(&mut self, status: BranchStatus) {
+        let (id, request) = self.read();
+        let (end, response): (_, fn(_) -> _) = match request {
+            Message::BranchCommit(end) => (end, Message::BranchCommitResult),
+            Message::BranchRollback(end) => (end, Message::BranchRollbackResult),
+            other => panic!("the client expected a phase-two call: {other:?}"),
         };
-        let response = Message::BranchCommitResult(BranchEndResponse {
+        let response = response(BranchEndResponse {
             outcome: Outcome::SUCCESS,
             xid: end.xid,
             branch_id: end.branch_id,

@@ -4,6 +4,7 @@ mod cluster;
 
 use diwan_wire_seata::BranchStatus::{
     PhaseTwoCommitFailedXaerNotaRetryable as UnknownBranch, PhaseTwoCommitted as Done,
+    PhaseTwoRollbacked,
 };
 use diwan_wire_seata::{BranchType, ExceptionCode, GlobalStatus, Message};
 
@@ -23,7 +24,7 @@ fn phase_two_goes_to_the_registering_connection_on_either_node() {
     for instance in &mut instances {
         let xid = instance.begin_with_branch(BranchType::Tcc, "");
         instance.send(&commit(&xid));
-        instance.respond_to_commit(Done);
+        instance.respond_to_call(Done);
         assert_eq!(instance.receive_commit_status(), GlobalStatus::Committed);
     }
 }
@@ -43,10 +44,27 @@ fn an_xa_branch_without_its_connection_is_offered_to_every_instance() {
         cluster.disconnect(owner);
 
         first.send(&commit(&xid));
-        first.respond_to_commit(responses[0]);
-        second.respond_to_commit(responses[1]);
+        first.respond_to_call(responses[0]);
+        second.respond_to_call(responses[1]);
         assert_eq!(first.receive_commit_status(), status, "{version}");
     }
+}
+
+#[test]
+fn an_xa_rollback_is_repeated_for_a_client_that_may_still_prepare_the_branch() {
+    let cluster = Cluster::start();
+    let mut owner = cluster.connect(1, "1.4.2");
+    let xid = owner.begin_with_branch(BranchType::Xa, "");
+
+    let mut manager = cluster.connect(0, NEW);
+    manager.send(&Message::GlobalRollback(xid_request(&xid)));
+    owner.respond_to_call(PhaseTwoRollbacked);
+    let response = manager.receive();
+    assert!(matches!(
+        response,
+        Message::GlobalRollbackResult(_, GlobalStatus::Rollbacked)
+    ));
+    assert!(matches!(owner.receive(), Message::BranchRollback(end) if end.xid == xid));
 }
 
 #[test]
@@ -58,7 +76,7 @@ fn an_xa_confirmation_survives_a_failover() {
     let mut manager = cluster.connect(0, NEW);
     manager.send(&commit(&xid));
     manager.wait_for_status(&xid, GlobalStatus::Committing);
-    cluster.lose_entry(|| owner.respond_to_commit(Done));
+    cluster.lose_entry(|| owner.respond_to_call(Done));
 
     // The owner is not called again, which would end in XAER_NOTA.
     cluster.elect(1);
@@ -74,7 +92,7 @@ fn a_stopping_node_waits_for_an_xa_confirmation() {
     let mut manager = cluster.connect(0, NEW);
     manager.send(&commit(&xid));
     owner.wait_for_data();
-    cluster.stop(1, || owner.respond_to_commit(Done));
+    cluster.stop(1, || owner.respond_to_call(Done));
     assert_eq!(manager.receive_commit_status(), GlobalStatus::Committed);
 }
 
