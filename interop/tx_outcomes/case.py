@@ -43,6 +43,8 @@ class Case:
     outcome: str = "none"
     # Whether each leg was in its database when the transaction had ended.
     booked: list[bool] = field(default_factory=list)
+    # The output of the operator's last command.
+    output: str = ""
     _last_seen: str = ""
 
     @property
@@ -71,13 +73,15 @@ class Case:
     def _run(self, verb: str, options: dict[str, str | bool]) -> bool:
         words = [f"--{name.replace('_', '-')}" + ("" if value is True else f"={value}") for name, value in options.items()]
         result = self.deployment.coordinator.run(verb, self.xid, *words)
-        self.note(f"diwan tx {verb} XID {' '.join(words)}: exit {result.returncode}: {result.stdout}{result.stderr}")
+        self.output = result.stdout + result.stderr
+        self.note(f"diwan tx {' '.join([verb, 'XID', *words])}: exit {result.returncode}: {self.output}")
         self.require(result.returncode in (0, 1), "a command succeeds or is rejected", f"{verb} {words}: {result.stderr}")
         return result.returncode == 0
 
     def _post(self, verb: str, options: dict[str, str | bool]) -> bool:
         query = {name: "true" if value is True else str(value) for name, value in options.items()}
         status, body = self.deployment.coordinator.post(self.xid, verb, query)
+        self.output = body
         self.note(f"POST {verb} {query}: status {status}: {body}")
         self.require(status in (200, 404, 409) or self.saw_kill, "a command succeeds or is rejected", f"{verb} {query}: {status} {body}")
         return status == 200

@@ -3,6 +3,8 @@
 import json
 import time
 
+from testkit import poll
+
 from . import database
 from .case import Case
 from .coordinator import Transaction
@@ -85,6 +87,14 @@ def _override(case: Case, transaction: Transaction | None) -> None:
 
     case.may_be_overridden = True
     is_accepted = case.command(verb, allow_partial=True)
+
+    # A call in flight could still apply the earlier decision. The rejection asks the operator to stop and to repeat.
+    if not is_accepted and "in flight" in case.output:
+        case.command("stop")
+        is_accepted = poll(
+            lambda: case.command(verb, allow_partial=True), lambda accepted: accepted or "in flight" not in case.output, interval_s=0.5
+        )
+
     case.require(is_accepted or case.saw_kill or not case.look(), "the override is accepted", f"{verb} of {transaction}")
     if is_accepted and not (transaction.is_undecided and case.wants_commit):
         case.must_end_as_finished = True

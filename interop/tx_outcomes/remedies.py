@@ -47,7 +47,8 @@ def apply_planned_remedy(case: Case, transaction: Transaction) -> None:
             _forget(case, transaction)
         case Remedy.FORGET_BRANCH if branch and not branch.is_finished:
             _forget_branch(case, transaction, leg, branch)
-        case Remedy.RETRY_BRANCH if branch and not branch.is_finished:
+        # A stopped transaction can be resumed only as a whole.
+        case Remedy.RETRY_BRANCH if branch and not branch.is_finished and not transaction.is_stopped:
             remove_obstacle(case)
             _run_remedy(case, "retry", branch)
         case Remedy.REPEAT_DECISION:
@@ -124,7 +125,10 @@ def _needs_repair(case: Case, transaction: Transaction, leg: Leg, branch: Branch
 
 
 def _forget_branch(case: Case, transaction: Transaction, leg: Leg, branch: Branch) -> None:
-    _repair(case, transaction, leg)
+    # An XA branch that is not prepared leaves nothing to finish. After an override, the books are repaired at the end.
+    if leg.mode != Mode.XA:
+        _repair(case, transaction, leg)
+
     case.may_be_forgotten = True
     if case.command("forget", branch=branch.id):
         case.must_end_as_finished = True
