@@ -27,10 +27,15 @@ TABLES = """
         single FLOAT, twice DOUBLE, day DATE, clock TIME, moment DATETIME(6), stamp TIMESTAMP(3) NULL, bits BIT(12),
         raw VARBINARY(8), lob BLOB, `order` TEXT, latin VARCHAR(9) CHARSET latin1, doc JSON, choice ENUM('x', 'y'),
         PRIMARY KEY (id, code));
+    CREATE TABLE orders (id INT PRIMARY KEY);
+    CREATE TABLE item (id INT PRIMARY KEY, state INT, parent INT, FOREIGN KEY (parent) REFERENCES orders (id) ON DELETE CASCADE);
+    CREATE TABLE customer (id INT PRIMARY KEY, points INT, balance DOUBLE, last_order INT,
+        FOREIGN KEY (last_order) REFERENCES orders (id) ON DELETE SET NULL);
 """
 ROWS = f"""
     DELETE FROM a.account; INSERT INTO a.account VALUES (1, 100, 'x'), (2, 100, 'x');
     DELETE FROM b.account; INSERT INTO b.account VALUES (1, 100, 'x'), (2, 100, 'x');
+    DELETE FROM b.customer; DELETE FROM b.orders; INSERT INTO b.customer VALUES (1, 100, 100, NULL);
     DELETE FROM b.kinds; INSERT INTO b.kinds VALUES (9007199254740993, 'it''s', NULL, 1, 12345678901234567890.000000001,
         1.5, 0.1, '2024-02-29', '13:14:15', '2024-02-29 01:02:03.456789', '2024-07-01 12:00:00.12', b'101000000001',
         X'00ff27', X'5c00', {HOSTILE_TEXT}, 'é', '{{"a": "b"}}', 'y');
@@ -156,6 +161,25 @@ def check_stale_script(service: Server) -> None:
     expect_end("stale scripts, and two branches on one row", xid, "Finished", ["1:100,2:100", "1:102,2:100"])
 
 
+def check_related_rows(service: Server) -> None:
+    order = "INSERT INTO orders VALUES (1)"
+    pay = "UPDATE customer SET points = points - 1, balance = balance - 30.1 WHERE id = 1"
+    branch = f"1\t{pay}\t{order}\tUPDATE customer SET last_order = 1 WHERE id = 1"
+    xid = stick(service, "UPDATE b.customer SET points = points + 1, balance = balance + 0.5", branch)
+    follow(awaited_branch(xid), "subtract_increments")
+    assert sql("SELECT * FROM b.customer; SELECT * FROM b.orders").split() == ["1", "101", "100.5", "NULL"]
+    expect_end("a foreign key, a DOUBLE, and a number that is back at its old value", xid, "Finished", ["1:100,2:100"] * 2)
+
+    # Deleting the order would also delete the item that this way out keeps.
+    xid = stick(service, "UPDATE b.item SET state = 2", f"1\t{order}\tINSERT INTO item VALUES (1, 1, 1)")
+    report = awaited_branch(xid)
+    keep = next(way for way in report["ways_out"] if way["name"] == "keep_outside_changes")
+    assert sql(next(step["sql"] for step in keep["steps"] if "sql" in step)).startswith("FAILED")
+    assert sql("SELECT state FROM b.item; SELECT COUNT(*) FROM b.undo_log").split() == ["2", "1"]
+    follow(report, "discard_outside_changes")
+    expect_end("a cascade", xid, "Rollbacked", ["1:100,2:100"] * 2)
+
+
 def check_types(service: Server) -> None:
     def in_hostile_mode(script: str) -> str:
         return script.replace("sql_mode = '", f"sql_mode = '{HOSTILE_MODE},")
@@ -236,6 +260,7 @@ with tempfile.TemporaryDirectory() as directory:
         with start_service("at") as at_service:
             check_ways_out(at_service)
             check_stale_script(at_service)
+            check_related_rows(at_service)
             check_types(at_service)
             check_large_undo_log(at_service)
         check_without_application()

@@ -1,12 +1,15 @@
 //! The explanation of each state of a branch, and its ways out.
 
+use std::collections::BTreeSet;
+
 use diwan_core_terminal::format_count;
 use diwan_wire_admin::tx::{Branch, Branches, Transaction};
 
 use crate::database::xa_id;
 use crate::explain::Options;
 use crate::repair::{
-    UndoLog, UndoRows, discard_outside_change, keep_outside_change, subtract_increment,
+    UndoLog, UndoRows, columns_without_increment, discard_outside_change, keep_outside_change,
+    subtract_increment,
 };
 use crate::report::{Advice, DirtyRow, Finding, Step, WayOut};
 use crate::rows::{BranchRows, Row, Version};
@@ -104,7 +107,12 @@ pub(crate) struct Adviser<'a> {
 impl Adviser<'_> {
     fn has_failed(&self) -> bool {
         let status = &self.branch.status;
-        status.starts_with("PhaseTwo") && status.contains("Failed")
+        // Earlier releases did not record the response that made a transaction fail.
+        let has_made_fail = self.is_next
+            && self.transaction.status.ends_with("Failed")
+            && self.branch.last_response.is_empty()
+            && !self.is_stopped();
+        status.starts_with("PhaseTwo") && status.contains("Failed") || has_made_fail
     }
 
     fn is_stopped(&self) -> bool {
@@ -223,6 +231,23 @@ impl Adviser<'_> {
         advice
     }
 
+    fn clean(&self, rows: &[Row]) -> Advice {
+        let mut explanation = if rows.iter().any(Row::is_dirty) {
+            "Some rows already have their BEFORE values, and the client skips them. If an outside \
+             increment has brought a number back, that increment is lost."
+        } else {
+            "No row is dirty, so a rollback passes the client's check."
+        }
+        .to_owned();
+
+        if self.branch.status == "PhaseTwo_RollbackFailed_Retryable" {
+            explanation += " If the rollback keeps failing, a constraint is the likely cause: \
+                another row refers to one that the branch has inserted, or has taken a unique \
+                value that the rollback restores. Change that row first.";
+        }
+        Advice::new(Finding::Clean, explanation)
+    }
+
     /// Explains an AT branch that has an undo log.
     pub(crate) fn at(
         &self,
@@ -232,10 +257,7 @@ impl Adviser<'_> {
     ) -> Advice {
         let rolled_back = branch.roll_back(branch.versions(&|row| row.now.clone()));
         let mut advice = match rolled_back {
-            Some(_) => Advice::new(
-                Finding::Clean,
-                "No row is dirty, so a rollback passes the client's check.",
-            ),
+            Some(_) => self.clean(&branch.rows),
             None => describe_dirty_rows(&branch.rows),
         };
 
@@ -259,7 +281,7 @@ impl Adviser<'_> {
                 advice.add_way("retry", description, vec![self.retry()]);
                 repairs.push(Repair {
                     name: "roll_back_by_hand",
-                    description: "Roll the branch back by hand. Nothing is lost.",
+                    description: "Roll the branch back by hand. Nothing is lost.".to_owned(),
                     targets,
                     undo_log: UndoLog::Delete,
                 });
@@ -355,7 +377,7 @@ impl Adviser<'_> {
 /// A way out that changes rows.
 struct Repair {
     name: &'static str,
-    description: &'static str,
+    description: String,
     targets: Vec<Version>,
     undo_log: UndoLog,
 }
@@ -369,7 +391,8 @@ fn dirty_row_repairs(branch: &BranchRows) -> Vec<Repair> {
         repairs.push(Repair {
             name: "discard_outside_changes",
             description: "Restore the AFTER values, and let the client roll back to BEFORE. The \
-                outside changes to the dirty values are lost.",
+                outside changes to the dirty values are lost."
+                .to_owned(),
             targets: restored,
             undo_log: UndoLog::Keep,
         });
@@ -382,16 +405,26 @@ fn dirty_row_repairs(branch: &BranchRows) -> Vec<Repair> {
         name: "keep_outside_changes",
         description: "Keep the dirty values as they are NOW, and roll back the others by hand. \
             The rollback of the dirty values is lost: if the outside change built on AFTER, the \
-            branch's change stays in them.",
+            branch's change stays in them."
+            .to_owned(),
         targets: kept,
         undo_log: UndoLog::Delete,
     });
     if has_increments {
+        let mut description = "As before, but set each dirty number to NOW - (AFTER - BEFORE). \
+            Nothing is lost if both changes were increments, as for a balance. It is wrong for a \
+            status or an ID."
+            .to_owned();
+        let kept_columns =
+            BTreeSet::from_iter(branch.rows.iter().flat_map(columns_without_increment));
+        if !kept_columns.is_empty() {
+            let names = Vec::from_iter(kept_columns).join(", ");
+            description += &format!(" These dirty columns stay as they are NOW: {names}.");
+        }
+
         repairs.push(Repair {
             name: "subtract_increments",
-            description: "As before, but set each dirty number to NOW - (AFTER - BEFORE). Nothing \
-                is lost if both changes were increments, as for a balance. It is wrong for a \
-                status or an ID.",
+            description,
             targets: subtracted,
             undo_log: UndoLog::Delete,
         });

@@ -68,6 +68,9 @@ pub(crate) struct Row {
     pub(crate) after: Version,
     /// The current values of the columns in `before` and `after`.
     pub(crate) now: Version,
+    /// Positions of the first and the last statement that have changed the row.
+    pub(crate) first_statement: usize,
+    pub(crate) last_statement: usize,
 }
 
 impl Row {
@@ -146,12 +149,18 @@ impl BranchRows {
             after: row.after.clone(),
         };
 
+        let position = self.statements.len();
         match self.rows.get_mut(change.row) {
             Some(earlier) => {
+                earlier.last_statement = position;
                 earlier.before = overwritten(row.before, &earlier.before);
                 earlier.after = overwritten(earlier.after.take(), &row.after);
             }
-            None => self.rows.push(row),
+            None => self.rows.push(Row {
+                first_statement: position,
+                last_statement: position,
+                ..row
+            }),
         }
         change
     }
@@ -214,6 +223,8 @@ fn decode_row(image: &ImageRow, table: &Rc<Table>, zones: &Zones) -> Result<(Row
         before: None,
         after: None,
         now: None,
+        first_statement: 0,
+        last_statement: 0,
     };
     Ok((row, cells))
 }

@@ -313,14 +313,16 @@ fn a_rollback_that_is_still_retried_is_stopped_before_its_undo_log_is_deleted() 
     assert_eq!(
         steps.join("\n"),
         "diwan tx stop 7
-SET NAMES utf8mb4, time_zone = 'SYSTEM', sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO';
-START TRANSACTION;
-SELECT COUNT(*) = 1 INTO @unchanged FROM `shop`.`undo_log` WHERE xid = 'tc:8091:7' AND branch_id = 2 AND log_status = 0 FOR UPDATE;
-SELECT @unchanged AND COUNT(*) = 1 INTO @unchanged FROM `shop`.`account` WHERE `id` = 1 AND `money` = 75 FOR UPDATE;
-UPDATE `shop`.`account` SET `money` = 105 WHERE @unchanged AND `id` = 1 AND `money` = 75;
-DELETE FROM `shop`.`undo_log` WHERE @unchanged AND xid = 'tc:8091:7' AND (branch_id = 2 OR context = 'branchId=2');
-COMMIT;
-SELECT IF(@unchanged, 'repaired', 'STALE: nothing was changed, explain again') AS result;
+SET NAMES utf8mb4, time_zone = 'SYSTEM', sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO', autocommit = 0, @passed = 0;
+SELECT @passed + (COUNT(*) = 1) INTO @passed FROM `shop`.`undo_log` WHERE xid = 'tc:8091:7' AND branch_id = 2 AND log_status = 0 FOR UPDATE;
+SELECT @passed + (COUNT(*) = 1) INTO @passed FROM `shop`.`account` WHERE `id` = 1 AND `money` = 75 FOR UPDATE;
+UPDATE `shop`.`account` SET `money` = 105 WHERE @passed = 2 AND `id` = 1;
+DELETE FROM `shop`.`undo_log` WHERE @passed = 2 AND xid = 'tc:8091:7' AND (branch_id = 2 OR context = 'branchId=2');
+SET @unchanged = @passed = 2;
+SELECT @passed + (COUNT(*) = 0) INTO @passed FROM `shop`.`undo_log` WHERE xid = 'tc:8091:7' AND branch_id = 2 FOR UPDATE;
+SELECT @passed + (COUNT(*) = 1) INTO @passed FROM `shop`.`account` WHERE `id` = 1 AND `money` = 105 FOR UPDATE;
+SET @end = IF(@passed = 4, 'COMMIT', 'DO 0'); PREPARE finish FROM @end; EXECUTE finish; ROLLBACK; SET autocommit = 1;
+SELECT IF(@passed = 4, 'repaired', IF(@unchanged, 'FAILED: a constraint or a trigger is in the way, nothing was changed', 'STALE: nothing was changed, explain again')) AS result;
 diwan tx forget 7 --branch 2
 diwan tx retry 7"
     );

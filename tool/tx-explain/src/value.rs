@@ -72,10 +72,11 @@ impl Value {
 
     /// Returns `self - (after - before)` for numbers of up to 38 digits.
     pub(crate) fn without_increment(&self, before: &Self, after: &Self) -> Option<Self> {
-        let (Self::Exact(current), Self::Exact(before), Self::Exact(after)) = (self, before, after)
-        else {
-            return None;
-        };
+        let [current, before, after] = [self, before, after].map(|value| match value {
+            Self::Exact(text) | Self::Float(text) | Self::Double(text) => plain_decimal(text),
+            _ => None,
+        });
+        let (current, before, after) = (&current?, &before?, &after?);
 
         let parts = [current, before, after].map(|text| text.split_once('.').unwrap_or((text, "")));
         let scale = parts.iter().map(|(_, fraction)| fraction.len()).max()?;
@@ -83,7 +84,12 @@ impl Value {
             .map(|(whole, fraction)| format!("{whole}{fraction:0<scale$}").parse::<i128>().ok());
 
         let result = current?.checked_sub(after?.checked_sub(before?)?)?;
-        plain_decimal(&format!("{result}E-{scale}")).map(Self::Exact)
+        let number = plain_decimal(&format!("{result}E-{scale}"))?;
+        Some(match self {
+            Self::Float(_) => Self::Float(number),
+            Self::Double(_) => Self::Double(number),
+            _ => Self::Exact(number),
+        })
     }
 }
 
