@@ -421,6 +421,12 @@ fn console_and_cli_can_stop_resume_and_delete_transactions() {
     coordinator.cli_ok(&["retry", &id, "--branch", &branch]);
     assert_shows("Registered");
     assert_eq!(coordinator.cli(&["forget", &id, "--branch", "0"]).0, 1);
+    for misplaced in ["forget?branchId", "commit?branch"] {
+        let request = format!("POST /tx/v1/transactions/{id}/{misplaced}={branch}");
+        let response =
+            raw_http_request(&coordinator.node.admin, &request, "Host: localhost\r\n", "");
+        assert_eq!(response.unwrap().0, 400, "{misplaced}");
+    }
     assert_eq!(
         coordinator.status_after(&["forget", &id, "--branch", &branch]),
         "Finished"

@@ -1,7 +1,7 @@
 //! The admin API for transactions and row locks.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
 use axum::{Json, Router};
@@ -293,6 +293,17 @@ async fn apply_decision(handle: Handle, call: ApiRequest) -> Reply<DecisionResul
         }
     };
 
+    // A branch that was ignored would widen the decision to the whole transaction.
+    let parameters: BTreeMap<String, String> = call.query()?;
+    let accepts_branch = matches!(
+        decision,
+        Decision::StartBranch | Decision::ForgetBranch | Decision::StopBranch
+    );
+    if !accepts_branch && parameters.keys().any(|name| name.starts_with("branch")) {
+        let message = "only retry, stop and forget apply to one branch, which `branch=ID` selects";
+        return Err(ApiError::invalid(message));
+    }
+
     let operate = Operate {
         transaction: transaction_id_from_path(&call)?,
         decision: decision as u32,
@@ -378,7 +389,11 @@ async fn list_contended_rows(handle: Handle, call: ApiRequest) -> Reply<Contende
         (Some(nodes), Some(leader)) if leader != nodes.name => {
             let request = PeerOperation::Contention(true).into();
             let response = nodes.query(&leader, &request, LEADER_TIMEOUT).await;
-            let no_response = || format!("the coordinator's leader {leader} did not respond");
+            let no_response = || {
+                format!(
+                    "the coordinator's leader {leader} did not respond, or has an earlier release"
+                )
+            };
             response
                 .ok_or_else(|| ApiError::unavailable(no_response()))?
                 .contended_rows

@@ -1,13 +1,16 @@
 //! Operators' decisions, and the checks that keep them from splitting a transaction by accident.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use diwan_wire_seata::{BranchStatus, BranchType, ExceptionCode, GlobalStatus};
 
 use super::command::{CommandResult, Decision, Operate};
-use super::coordinator::{Coordinator, is_committing, transaction_not_found};
-use super::global::{Branch, CALL_FAILED, CALL_NOT_SENT, Global, has_failed, is_stopped};
-use super::locks::{LockOwner, without_row};
+use super::coordinator::{Coordinator, Effect, is_committing, transaction_not_found};
+use super::global::{
+    Branch, CALL_FAILED, CALL_IN_FLIGHT, CALL_NOT_SENT, Global, has_failed, is_stopped,
+};
+use super::locks::{LockOwner, parse_rows, without_row};
 use super::phase_two::{is_timeout, release_branch_locks};
 
 /// Maximum number of branches that one list in a rejection names.
@@ -38,6 +41,17 @@ impl Coordinator {
                      --allow-partial (allow_partial=true in the API)"
                 ));
             }
+            // The earlier call could otherwise change the data after the transaction has ended.
+            let mut branches = global.branches.iter();
+            if matches!(decision, Decision::Commit | Decision::Rollback)
+                && let Some(called) = branches.find(|branch| branch.call == CALL_IN_FLIGHT)
+            {
+                return rejection(format!(
+                    "a call to branch {} is in flight: stop transaction {id}, and repeat the \
+                     command when that call has ended",
+                    called.id
+                ));
+            }
             if let Some(global) = self.global_mut(id) {
                 global.is_overridden = true;
             }
@@ -57,7 +71,11 @@ impl Coordinator {
             Decision::StartBranch => self.start_branch(id, operate.branch),
             Decision::FreeRow => self.release_row(id, &operate.resource, &operate.row),
         }
-        CommandResult::with_status(self.status(id))
+
+        CommandResult::with_status(match self.effects.last() {
+            Some(Effect::Ended { global, status }) if global.id == id => *status,
+            _ => self.status(id),
+        })
     }
 
     /// Checks that a decision makes sense in the status of the transaction and of its target.
@@ -116,6 +134,12 @@ impl Coordinator {
         let is_branch_stopped = target.status == BranchStatus::StopRetry;
         let reason = match decision {
             Decision::StopBranch if is_branch_stopped => "is already stopped",
+            Decision::StopBranch
+                if self.requires_confirmation && must_precede_older_branch(global, target) =>
+            {
+                "must roll back before an older branch that has changed the same row: stop the \
+                 whole transaction"
+            }
             Decision::StartBranch if is_branch_stopped => return Ok(()),
             Decision::StartBranch if !self.requires_confirmation => "is not stopped",
             Decision::StartBranch if is_stopped(global.status) => {
@@ -290,6 +314,18 @@ fn find_contradiction(global: &Global, decision: Decision, branch: i64) -> Optio
         _ => return None,
     };
     Some(format!("{reason} ({})", describe_progress(global)))
+}
+
+/// Returns whether an older branch of a rollback has locked one of this branch's rows. It would
+/// treat the row as dirty or as already rolled back.
+fn must_precede_older_branch(global: &Global, branch: &Branch) -> bool {
+    let rows: HashSet<_> = parse_rows(&branch.lock_key).collect();
+    let mut older = global.branches.iter().take_while(|it| it.id != branch.id);
+    !is_committing(global.status)
+        && older.any(|older| {
+            older.resource == branch.resource
+                && parse_rows(&older.lock_key).any(|row| rows.contains(&row))
+        })
 }
 
 /// Iterates over the branches whose data depends on a phase-two call that has not succeeded yet.

@@ -357,23 +357,17 @@ fn record_response(global: &mut Global, ended: &Ended, status: Option<BranchStat
         BranchStatus::PhaseTwoRollbacked
     };
 
-    match status {
-        Some(status) if status == success => branch.clear_failure(),
-        Some(status) => {
-            let response = if ended.why.is_empty() {
-                status.name()
-            } else {
-                &ended.why
-            };
-            branch.failure = Some(status);
-            branch.last_response = response.into();
-            global.last_error = format!("branch {}: {response}", ended.branch).into();
-        }
-        None => {
-            branch.last_response = ended.why.as_str().into();
-            global.last_error = ended.why.as_str().into();
-        }
+    if status == Some(success) {
+        return branch.clear_failure();
     }
+
+    let response = match status {
+        Some(status) if ended.why.is_empty() => status.name(),
+        _ => &ended.why,
+    };
+    branch.failure = status.or(branch.failure);
+    branch.last_response = response.into();
+    global.last_error = format!("branch {}: {response}", ended.branch).into();
 }
 
 /// Releases the locks of the selected branches. A row that a later branch has also locked passes to

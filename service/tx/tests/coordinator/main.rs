@@ -110,7 +110,14 @@ fn failed_calls_are_retried_with_exponential_backoff() {
     }
 
     assert_eq!(delays, [1, 2, 4, 8, 16, 30, 30, 30]);
-    assert_eq!(&*harness.state.global(id).unwrap().last_error, "nobody");
+    assert!(
+        harness
+            .state
+            .global(id)
+            .unwrap()
+            .last_error
+            .ends_with(": nobody")
+    );
 
     // A late response to the first call is also accepted.
     let call = harness.take_calls().remove(0);

@@ -69,6 +69,17 @@ fn a_command_that_could_split_a_transaction_needs_the_override() {
 }
 
 #[test]
+fn a_reversal_waits_for_the_call_in_flight() {
+    let (mut harness, id, _) = transfer(BranchType::At, Some(Kind::Rollback), &[]);
+    let reason = harness.force(id, Decision::Commit, 0).refused.unwrap();
+    assert!(reason.contains("is in flight"), "{reason}");
+
+    harness.operate(id, Decision::Stop, 0);
+    finish(&mut harness);
+    assert_eq!(harness.force(id, Decision::Commit, 0).refused, None);
+}
+
+#[test]
 fn an_override_that_is_not_needed_leaves_the_outcome_plain() {
     let (mut harness, id, _) = transfer(BranchType::At, None, &[]);
     harness.force(id, Decision::Rollback, 0);
@@ -107,6 +118,21 @@ fn a_branch_that_failed_in_an_earlier_release_can_be_forgotten() {
     harness.state.set_log_version(3);
     harness.operate(id, Decision::ForgetBranch, credit);
     assert_eq!(harness.called_resources(), ["debit"]);
+}
+
+#[test]
+fn an_older_branch_cannot_overtake_a_newer_one_on_the_same_row() {
+    let mut harness = Harness::new();
+    let id = harness.begin("t");
+    let branches =
+        ["t:1", "t:2,1", "t:3"].map(|rows| harness.register(id, BranchType::At, "db", rows).id);
+    harness.apply(Kind::Rollback(id));
+
+    let results = branches.map(|branch| harness.operate(id, Decision::StopBranch, branch));
+    assert_eq!(
+        results.map(|result| result.refused.is_some()),
+        [false, true, false]
+    );
 }
 
 #[test]
