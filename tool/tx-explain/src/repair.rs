@@ -115,7 +115,7 @@ impl UndoRows<'_> {
         let undo_row = format!("{table} WHERE xid = {xid} AND branch_id = {branch_id}");
         let mut lines = vec![
             format!("{}, autocommit = 0, {PASSED} = 0;", self.session_setup),
-            check(&format!("{undo_row} AND log_status = 0"), true),
+            check_statement(&format!("{undo_row} AND log_status = 0"), true),
         ];
 
         let mut changes = Vec::from_iter(rows.iter().zip(targets));
@@ -146,7 +146,7 @@ impl UndoRows<'_> {
         }
 
         lines.push(format!("SET @unchanged = {is_unchanged};"));
-        lines.push(check(&undo_row, undo_log == UndoLog::Keep));
+        lines.push(check_statement(&undo_row, undo_log == UndoLog::Keep));
         for (row, target) in &changes {
             lines.push(check_row(row, target, target_condition));
         }
@@ -173,7 +173,7 @@ impl UndoRows<'_> {
 
 /// Returns a statement that locks the selected row, and counts a check if its existence is as
 /// expected.
-fn check(selection: &str, exists: bool) -> String {
+fn check_statement(selection: &str, exists: bool) -> String {
     let count = u8::from(exists);
     format!("SELECT {PASSED} + (COUNT(*) = {count}) INTO {PASSED} FROM {selection} FOR UPDATE;")
 }
@@ -187,7 +187,7 @@ fn check_row(row: &Row, version: &Version, condition: fn(&Column, &Value) -> Str
             selection += &format!(" AND {}", condition(column, value));
         }
     }
-    check(&selection, version.is_some())
+    check_statement(&selection, version.is_some())
 }
 
 /// Returns the condition that a column still has a value that was read from it.

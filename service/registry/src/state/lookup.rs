@@ -56,7 +56,7 @@ impl Registry {
         instances
     }
 
-    /// Returns whether only other nodes hold an instance, and none of them has been heard from
+    /// Returns whether only other nodes hold an instance, and none of them has sent a message
     /// within `period`.
     pub fn is_owner_silent(
         &self,

@@ -116,7 +116,7 @@ impl RequestQueue {
         awaited.set(awaited.get() - usize::from(is_xa));
 
         let client = channel.client();
-        let result = interpret(call, &client, response.ok()?);
+        let result = interpret_response(call, &client, response.ok()?);
         if is_xa && result.status == Some(call.success()) {
             self.confirmations.add(call.branch, call.success());
             if !call.commit && client.version.hides_unknown_xa_branch() {
@@ -157,7 +157,7 @@ async fn repeat_rollback(channel: Rc<Channel>, request: BranchEndRequest) {
 
 /// Withdraws a success that proves nothing, and adds the likely cause to a failure. Seata's clients
 /// return only a status, and write the exception to their own log.
-fn interpret(call: &BranchCall, client: &Client, mut result: CallResult) -> CallResult {
+fn interpret_response(call: &BranchCall, client: &Client, mut result: CallResult) -> CallResult {
     let Some(status) = result.status.filter(|_| result.reason.is_empty()) else {
         return result;
     };

@@ -168,7 +168,7 @@ pub(super) struct Candidate {
     pub(super) is_silent: bool,
 }
 
-/// What one node can contribute to a branch's phase two.
+/// One node's connections that may run a branch's phase two.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Candidates {
     #[prost(message, repeated, tag = "1")]

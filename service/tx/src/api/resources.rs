@@ -74,7 +74,7 @@ impl ResourceChannels {
             .filter_map(|channel| {
                 Some(Candidate {
                     connection: channel.id(),
-                    affinity: affinity(channel, call.kind(), &call.client)? as u32,
+                    affinity: affinity_to_client(channel, call.kind(), &call.client)? as u32,
                     is_silent: channel.is_silent(),
                 })
             })
@@ -88,7 +88,11 @@ impl ResourceChannels {
 /// Source:
 /// apache/incubator-seata:core/src/main/java/org/apache/seata/core/rpc/netty/ChannelManager.java
 /// (`getChannel`).
-fn affinity(channel: &Channel, branch_type: BranchType, client: &str) -> Option<Affinity> {
+fn affinity_to_client(
+    channel: &Channel,
+    branch_type: BranchType,
+    client: &str,
+) -> Option<Affinity> {
     // A client's ID is `application:ip:port`.
     let own = channel.client();
     let address = client

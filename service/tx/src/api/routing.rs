@@ -34,7 +34,7 @@ impl RequestQueue {
         origin: Option<ConnectionId>,
         round: u32,
     ) {
-        let (branch, commit) = (call.branch, call.commit);
+        let BranchCall { branch, commit, .. } = call;
         tracing::debug!(
             transaction,
             branch,

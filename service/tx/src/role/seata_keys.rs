@@ -53,7 +53,7 @@ fn describe_keys(values: &[ConfigValue], undo_log_days: u16) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut others = Vec::new();
     for (key, value) in server_keys(values) {
-        match difference(&key, value.trim(), undo_log_days) {
+        match describe_difference(&key, value.trim(), undo_log_days) {
             Some(behaviour) => warnings.push(format!(
                 "Seata's {key} = {:?} has no effect: {behaviour}",
                 format!("{value:.40}")
@@ -92,7 +92,7 @@ fn server_keys(values: &[ConfigValue]) -> BTreeMap<String, String> {
 }
 
 /// Returns what the coordinator does instead, if the key changes outcomes or limits.
-fn difference(key: &str, value: &str, undo_log_days: u16) -> Option<String> {
+fn describe_difference(key: &str, value: &str, undo_log_days: u16) -> Option<String> {
     let is_true = value.eq_ignore_ascii_case("true");
     let behaviour = match key.strip_prefix("server.")? {
         "undo.logSaveDays" if value.parse() != Ok(undo_log_days) => {

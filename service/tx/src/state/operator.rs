@@ -25,7 +25,9 @@ impl Coordinator {
             return transaction_not_found(id);
         };
         let Some(decision) = Decision::from_number(operate.decision) else {
-            return rejection("unknown decision, probably from a newer version of Diwan".into());
+            return reject_decision(
+                "unknown decision, probably from a newer version of Diwan".into(),
+            );
         };
         if let Err(rejection) = self.check_status(global, decision, operate) {
             return rejection;
@@ -36,7 +38,7 @@ impl Coordinator {
             && let Some(reason) = find_contradiction(global, decision, operate.branch)
         {
             if !operate.allow_partial {
-                return rejection(format!(
+                return reject_decision(format!(
                     "{reason}. To apply the command anyway and repair the data yourself, add \
                      --allow-partial (allow_partial=true in the API)"
                 ));
@@ -46,7 +48,7 @@ impl Coordinator {
             if matches!(decision, Decision::Commit | Decision::Rollback)
                 && let Some(called) = branches.find(|branch| branch.call == CALL_IN_FLIGHT)
             {
-                return rejection(format!(
+                return reject_decision(format!(
                     "a call to branch {} is in flight: stop transaction {id}, and repeat the \
                      command when that call has ended",
                     called.id
@@ -93,7 +95,7 @@ impl Coordinator {
         match decision {
             Decision::Commit | Decision::Rollback | Decision::Forget => Ok(()),
             Decision::FreeRow if self.locks.is_held_by(resource, row, id) => Ok(()),
-            Decision::FreeRow => Err(rejection(format!(
+            Decision::FreeRow => Err(reject_decision(format!(
                 "transaction {id} has not locked row {row} of {resource}"
             ))),
             // An active transaction can be decided, but it has no phase two to control yet.
@@ -121,7 +123,7 @@ impl Coordinator {
         if global.is_saga() {
             let reason =
                 "cannot operate on a single branch of a saga: its saga engine manages the branches";
-            return Err(rejection(reason.to_owned()));
+            return Err(reject_decision(reason.to_owned()));
         }
 
         let Some(target) = global.branches.iter().find(|other| other.id == branch) else {
@@ -147,7 +149,7 @@ impl Coordinator {
             }
             _ => return Ok(()),
         };
-        Err(rejection(format!(
+        Err(reject_decision(format!(
             "branch {branch} of transaction {id} {reason}"
         )))
     }
@@ -393,6 +395,6 @@ fn describe_progress(global: &Global) -> String {
     descriptions.join("; ")
 }
 
-fn rejection(reason: String) -> CommandResult {
+fn reject_decision(reason: String) -> CommandResult {
     CommandResult::rejected(ExceptionCode::Unknown, reason)
 }

@@ -106,12 +106,7 @@ impl Harness {
         decision: Decision,
         branch: i64,
     ) -> CommandResult {
-        self.apply(Kind::Operate(Operate {
-            transaction,
-            decision: decision as u32,
-            branch,
-            ..Operate::default()
-        }))
+        self.apply(Kind::Operate(decision_on(transaction, decision, branch)))
     }
 
     /// Applies a decision with the override.
@@ -122,11 +117,8 @@ impl Harness {
         branch: i64,
     ) -> CommandResult {
         self.apply(Kind::Operate(Operate {
-            transaction,
-            decision: decision as u32,
-            branch,
             allow_partial: true,
-            ..Operate::default()
+            ..decision_on(transaction, decision, branch)
         }))
     }
 
@@ -193,6 +185,15 @@ impl Harness {
 
     pub(crate) fn status(&self, transaction: i64) -> GlobalStatus {
         self.state.status(transaction)
+    }
+}
+
+fn decision_on(transaction: i64, decision: Decision, branch: i64) -> Operate {
+    Operate {
+        transaction,
+        decision: decision as u32,
+        branch,
+        ..Operate::default()
     }
 }
 

@@ -74,8 +74,9 @@ impl Explain {
 
         let mut urls = Vec::new();
         for (index, text) in self.database.iter().enumerate() {
-            let url = MySqlUrl::parse(text).filter(|url| url.location.contains('/'));
-            let mut url = url.ok_or("--database must be mysql://USER@HOST:PORT/DATABASE")?;
+            let mut url = MySqlUrl::parse(text)
+                .filter(|url| url.location.contains('/'))
+                .ok_or("--database must be mysql://USER@HOST:PORT/DATABASE")?;
             if let Some(password) = passwords.get(index).or(passwords.first()) {
                 url.password.clone_from(password);
             }

@@ -152,8 +152,8 @@ impl RegistryContext {
         });
     }
 
-    /// Lists the ports of the nodes that have fallen silent as unhealthy, until they are heard from
-    /// again. Like the result of a health check, this is not replicated.
+    /// Lists the ports of unresponsive nodes as unhealthy until their heartbeats resume.
+    /// Like the result of a health check, this is not replicated.
     pub(super) fn update_silent_ports(&self) {
         let now = self.now();
         let mut silent = BTreeSet::new();

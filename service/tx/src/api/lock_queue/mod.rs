@@ -26,8 +26,7 @@ pub(super) struct LockQueue<T> {
     waiters: Vec<Waiter<T>>,
     /// Time for which each open transaction has waited so far.
     waited: HashMap<i64, Duration>,
-    /// Rows that were granted to a waiter whose registration is still on its way through the log,
-    /// by their hash.
+    /// Rows that were granted to a waiter whose registration is not applied yet, by their hash.
     claims: HashMap<u64, Claim>,
     hasher: RandomState,
 }
