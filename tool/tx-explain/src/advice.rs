@@ -164,7 +164,8 @@ impl Adviser<'_> {
         let explanation = match &*self.branch.status {
             "PhaseTwo_Committed" => "The branch has committed.",
             "PhaseTwo_Rollbacked" => "The branch has rolled back.",
-            "PhaseOne_Failed" | "PhaseOne_RDONLY" => "The branch has changed nothing.",
+            "PhaseOne_Failed" => "The branch has reported that its first phase failed.",
+            "PhaseOne_RDONLY" => "The branch has changed nothing.",
             _ => "The coordinator no longer calls the branch, and has no confirmation from it.",
         };
         Advice::new(Finding::Finished, explanation)
@@ -326,8 +327,8 @@ impl Adviser<'_> {
         );
         let mut advice = Advice::new(Finding::Prepared, explanation);
 
-        let description =
-            "Start an instance of the branch's application, and retry. Nothing is lost.";
+        let description = "Start an instance of the branch's application, or restart the one that hangs or keeps \
+             failing, and retry. Nothing is lost.";
         advice.add_way("retry", description, vec![self.retry()]);
 
         let description = format!(

@@ -152,13 +152,15 @@ impl UndoRows<'_> {
         }
         let is_repaired = format!("{PASSED} = {}", 2 * checks_before);
         lines.extend([
+            format!("SET @end = IF({is_repaired}, 'COMMIT', 'DO 0');"),
+            "PREPARE finish FROM @end;".to_owned(),
+            "EXECUTE finish;".to_owned(),
+            format!("SET {PASSED} = {PASSED} - @@error_count;"),
+            "ROLLBACK;".to_owned(),
+            "SET autocommit = 1;".to_owned(),
             format!(
-                "SET @end = IF({is_repaired}, 'COMMIT', 'DO 0'); PREPARE finish FROM @end; EXECUTE \
-                 finish; ROLLBACK; SET autocommit = 1;"
-            ),
-            format!(
-                "SELECT IF({is_repaired}, 'repaired', IF(@unchanged, 'FAILED: a constraint or a \
-                 trigger is in the way, nothing was changed', 'STALE: nothing was changed, explain \
+                "SELECT IF({is_repaired}, 'repaired', IF(@unchanged, 'FAILED: nothing was changed, \
+                 because of an error, a constraint or a trigger', 'STALE: nothing was changed, explain \
                  again')) AS result;"
             ),
         ]);

@@ -321,8 +321,13 @@ DELETE FROM `shop`.`undo_log` WHERE @passed = 2 AND xid = 'tc:8091:7' AND (branc
 SET @unchanged = @passed = 2;
 SELECT @passed + (COUNT(*) = 0) INTO @passed FROM `shop`.`undo_log` WHERE xid = 'tc:8091:7' AND branch_id = 2 FOR UPDATE;
 SELECT @passed + (COUNT(*) = 1) INTO @passed FROM `shop`.`account` WHERE `id` = 1 AND `money` = 105 FOR UPDATE;
-SET @end = IF(@passed = 4, 'COMMIT', 'DO 0'); PREPARE finish FROM @end; EXECUTE finish; ROLLBACK; SET autocommit = 1;
-SELECT IF(@passed = 4, 'repaired', IF(@unchanged, 'FAILED: a constraint or a trigger is in the way, nothing was changed', 'STALE: nothing was changed, explain again')) AS result;
+SET @end = IF(@passed = 4, 'COMMIT', 'DO 0');
+PREPARE finish FROM @end;
+EXECUTE finish;
+SET @passed = @passed - @@error_count;
+ROLLBACK;
+SET autocommit = 1;
+SELECT IF(@passed = 4, 'repaired', IF(@unchanged, 'FAILED: nothing was changed, because of an error, a constraint or a trigger', 'STALE: nothing was changed, explain again')) AS result;
 diwan tx forget 7 --branch 2
 diwan tx retry 7"
     );

@@ -1,12 +1,12 @@
 //! The connected clients and their open transactions, for which a drain waits.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_core_net::Connection;
+use diwan_core_net::{CloseReason, Connection};
 use diwan_core_rollout::APPLICATION_LABEL;
 use diwan_service_role::ConnectionQuery;
 use diwan_storage_service_host::wait_for_barriers;
@@ -23,12 +23,16 @@ const BARRIER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Number of a connection's newest transactions that are kept even if the state lacks them. A
 /// follower may not have applied them yet.
 const RECENT_TRANSACTIONS: usize = 256;
+/// Number of timed-out connections that a node remembers.
+const TIMED_OUT_MAX: usize = 10_000;
 
 /// The open connections by their IDs.
 #[derive(Default)]
 pub(super) struct OpenChannels {
     by_id: RefCell<BTreeMap<u64, OpenChannel>>,
     last_id: Cell<u64>,
+    /// The IDs of the latest connections that were closed because their clients stopped responding.
+    timed_out: RefCell<VecDeque<u64>>,
 }
 
 struct OpenChannel {
@@ -88,8 +92,18 @@ impl OpenChannels {
         Some(self.by_id.borrow().get(&id)?.channel.clone())
     }
 
-    pub(super) fn remove(&self, id: u64) {
-        self.by_id.borrow_mut().remove(&id);
+    pub(super) fn remove(&self, channel: &Channel, reason: &CloseReason) {
+        self.by_id.borrow_mut().remove(&channel.id());
+
+        if matches!(reason, CloseReason::Idle(_)) && !channel.resources.borrow().is_empty() {
+            let mut timed_out = self.timed_out.borrow_mut();
+            timed_out.push_front(channel.id());
+            timed_out.truncate(TIMED_OUT_MAX);
+        }
+    }
+
+    pub(super) fn has_timed_out(&self, id: u64) -> bool {
+        self.timed_out.borrow().contains(&id)
     }
 
     /// Describes the connections on which a client has registered.

@@ -78,6 +78,7 @@ impl RequestQueue {
         Candidates {
             connections: self.resources.candidates(call),
             is_confirmed: self.confirmations.contains(call),
+            has_timed_out: self.channels.has_timed_out(call.connection),
         }
     }
 

@@ -176,6 +176,9 @@ pub(super) struct Candidates {
     /// Whether a resource manager on the node has already confirmed the call.
     #[prost(bool, tag = "2")]
     pub(super) is_confirmed: bool,
+    /// Whether the node has closed the call's connection because its client stopped responding.
+    #[prost(bool, tag = "3")]
+    pub(super) has_timed_out: bool,
 }
 
 impl BranchCall {

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::Duration;
 
-use diwan_wire_seata::BranchType;
+use diwan_wire_seata::{BranchStatus, BranchType};
 use futures_util::future::join_all;
 
 use super::call::CallResult;
@@ -44,8 +44,11 @@ impl RequestQueue {
 
         let queue = self.clone();
         tokio::task::spawn_local(async move {
-            let CallResult { status, reason } = queue.route_call(call, origin, round).await;
-            if reason.is_empty() {
+            let (result, is_owner_unresponsive) = queue.route_call(call, origin, round).await;
+            // The rollback of an XA branch whose SQL has failed ends like this.
+            let is_ordinary = !commit && round == 0 && result.is_unknown_xa_branch();
+            let CallResult { status, reason } = result;
+            if reason.is_empty() || is_ordinary {
                 tracing::debug!(
                     transaction,
                     branch,
@@ -68,47 +71,85 @@ impl RequestQueue {
                 commit,
                 status: status.map(|status| status.byte().into()),
                 why: reason,
+                is_owner_unresponsive,
             });
             queue.submit(ended.into(), ReplyTo::Own);
         });
     }
 
+    /// Returns the result of the call, and whether the registering connection has timed out.
     async fn route_call(
         &self,
         mut call: BranchCall,
         origin: Option<ConnectionId>,
         round: u32,
-    ) -> CallResult {
+    ) -> (CallResult, bool) {
+        let is_xa = call.kind() == BranchType::Xa;
+        let mut failure = None;
         if let Some(origin) = &origin {
             call.connection = origin.number;
             call.is_origin = true;
             // A timeout of another branch's call is a reason only if any process can do the work.
             call.skips_silent = round > 0 || call.kind() == BranchType::At;
-            if let Some(result) = self.call_on_node(&origin.node, &call).await {
-                return result;
+
+            // After a restart of its database, a client keeps using the XA branch's dead
+            // connection, whereas other clients can finish the branch.
+            match self.call_on_node(&origin.node, &call).await {
+                Some(result) if is_xa && has_database_error(&result) => failure = Some(result),
+                Some(result) => return (result, false),
+                None => {}
             }
         }
 
         call.skips_silent = false;
-        let Some(targets) = self.find_targets(&call).await else {
-            return CallResult::confirmed(&call);
-        };
+        let responses = self.query_candidates(&call).await;
+        if responses
+            .iter()
+            .any(|(_, candidates)| candidates.is_confirmed)
+        {
+            return (CallResult::confirmed(&call), false);
+        }
 
-        let is_xa = call.kind() == BranchType::Xa;
-        let mut failure: Option<CallResult> = None;
-        for (node, candidate) in order_targets(targets, is_xa, round as usize) {
+        let origin_node = origin.as_ref().map(|origin| &*origin.node);
+        let mut is_owner_unresponsive = false;
+        let mut targets = Vec::new();
+        for (node, candidates) in responses {
+            is_owner_unresponsive |= candidates.has_timed_out && origin_node == Some(&node);
+            let connections = candidates.connections.into_iter();
+            targets.extend(connections.map(|candidate| (node.clone(), candidate)));
+        }
+
+        let targets = order_targets(targets, is_xa, round as usize);
+        let result = self.call_in_turn(call, targets, origin, failure).await;
+        (result, is_owner_unresponsive)
+    }
+
+    /// Calls the first target that still has its connection. `failure` is the response of the
+    /// registering connection, if it was called.
+    async fn call_in_turn(
+        &self,
+        mut call: BranchCall,
+        targets: Vec<Target>,
+        origin: Option<ConnectionId>,
+        mut failure: Option<CallResult>,
+    ) -> CallResult {
+        let has_called_origin = failure.is_some();
+        for (node, candidate) in targets {
             call.connection = candidate.connection;
             call.is_origin = match &origin {
                 Some(origin) => *origin.node == node && origin.number == candidate.connection,
                 None => candidate.affinity == Affinity::Address as u32,
             };
+            if call.is_origin && has_called_origin {
+                continue;
+            }
             let Some(result) = self.call_on_node(&node, &call).await else {
                 continue;
             };
 
             // Only the process that holds an XA branch can finish it, so all are tried. The branch
             // counts as unknown only if none of them fails in another way.
-            if !is_xa || result.status == Some(call.success()) {
+            if call.kind() != BranchType::Xa || result.status == Some(call.success()) {
                 return result;
             }
             if failure
@@ -125,9 +166,8 @@ impl RequestQueue {
         })
     }
 
-    /// Lists the suitable connections on all reachable nodes. Returns `None` if a node reports that
-    /// the call is already confirmed.
-    async fn find_targets(&self, call: &BranchCall) -> Option<Vec<Target>> {
+    /// Lists the suitable connections on all reachable nodes, by the name of the node.
+    async fn query_candidates(&self, call: &BranchCall) -> Vec<(String, Candidates)> {
         let mut responses = vec![(self.node_name().to_owned(), self.local_candidates(call))];
 
         if let Some(nodes) = &self.nodes {
@@ -147,21 +187,12 @@ impl RequestQueue {
                 // A node with an earlier release selects the connection itself.
                 let candidates = response.candidates.unwrap_or_else(|| Candidates {
                     connections: vec![Candidate::default()],
-                    is_confirmed: false,
+                    ..Candidates::default()
                 });
                 responses.push((peer, candidates));
             }
         }
-
-        let mut targets = Vec::new();
-        for (node, candidates) in responses {
-            if candidates.is_confirmed {
-                return None;
-            }
-            let connections = candidates.connections.into_iter();
-            targets.extend(connections.map(|candidate| (node.clone(), candidate)));
-        }
-        Some(targets)
+        responses
     }
 
     /// Returns `None` if the node is gone, is unreachable or no longer has the connection.
@@ -182,6 +213,16 @@ impl RequestQueue {
             () = wait_until_unreachable(nodes, node) => None,
         }
     }
+}
+
+fn has_database_error(result: &CallResult) -> bool {
+    matches!(
+        result.status,
+        Some(
+            BranchStatus::PhaseTwoCommitFailedRetryable
+                | BranchStatus::PhaseTwoRollbackFailedRetryable
+        )
+    )
 }
 
 async fn wait_until_unreachable(nodes: &ClusterNodes, node: &str) {

@@ -209,7 +209,7 @@ impl Session for SeataSession {
 
     fn closed(&mut self, reason: &CloseReason) {
         tracing::debug!(peer = %self.channel.connection.remote(), %reason, "a Seata client disconnected");
-        self.queue.channels.remove(self.channel.id());
+        self.queue.channels.remove(&self.channel, reason);
         self.channel.on_closed(&self.queue);
     }
 }

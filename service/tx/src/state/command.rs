@@ -166,6 +166,10 @@ pub struct Ended {
     /// Human-readable reason why the call failed.
     #[prost(string, tag = "5")]
     pub why: String,
+    /// Whether the client that registered the branch has stopped responding. Its process may still
+    /// hold an XA branch, which other clients then cannot see.
+    #[prost(bool, tag = "6")]
+    pub is_owner_unresponsive: bool,
 }
 
 /// An operator's decision about a transaction.

@@ -134,9 +134,9 @@ pub struct Coordinator {
 /// Maximum number of transactions that one [`Kind::Tick`] processes.
 const TRANSACTIONS_PER_TICK_MAX: usize = 1_000;
 
-/// Time by which a client's timeout may precede the coordinator's, in microseconds. The client
-/// starts counting before it sends the begin.
-const CLIENT_TIMEOUT_LEAD_US: u64 = 1_000_000;
+/// Time by which a client's timeout may precede the coordinator's. The client starts counting
+/// before it sends the begin.
+const CLIENT_TIMEOUT_LEAD_MS: u64 = 1_000;
 
 /// Epoch of IDs (2020-01-01). The upper bits of an ID are milliseconds since then, so a coordinator
 /// that has lost its data never reuses an ID that is still in undo logs or TCC fences.
@@ -183,10 +183,9 @@ impl Coordinator {
             Some(Kind::Report(report)) => self.report_branch(report),
             Some(Kind::Commit(id)) => self.commit(id),
             Some(Kind::Rollback(id)) => {
-                let client_now_us = self.now_us + CLIENT_TIMEOUT_LEAD_US;
                 let global = self.globals.get(&id);
                 CommandResult {
-                    is_late: global.is_some_and(|global| global.deadline_us() < client_now_us),
+                    is_late: global.is_some_and(|global| self.is_late_for_client(global)),
                     ..self.rollback(id)
                 }
             }
@@ -306,6 +305,18 @@ impl Coordinator {
         })
     }
 
+    /// Returns whether a transaction may have timed out by its client's clock. That clock keeps
+    /// running while the log has no leader, so the date counts as well as the log's time.
+    fn is_late_for_client(&self, global: &Global) -> bool {
+        let log_age_ms = self.now_us.saturating_sub(global.begun_us) / 1_000;
+        let age_ms = log_age_ms.max(self.date_ms().saturating_sub(global.begun_ms));
+        age_ms + CLIENT_TIMEOUT_LEAD_MS > u64::from(global.timeout_ms)
+    }
+
+    fn date_ms(&self) -> u64 {
+        (self.now_us / 1_000).saturating_add_signed(self.date_offset_ms)
+    }
+
     /// Returns whether a transaction is waiting to retry phase two.
     fn is_waiting_to_retry(&self, id: i64) -> bool {
         let global = self.globals.get(&id);
@@ -339,8 +350,7 @@ impl Coordinator {
             group: begin.group,
             name: begin.name,
         });
-        let date_ms = (self.now_us / 1_000).saturating_add_signed(self.date_offset_ms);
-        let global = Global::begin(id, origin, begin.timeout_ms, self.now_us, date_ms);
+        let global = Global::begin(id, origin, begin.timeout_ms, self.now_us, self.date_ms());
         self.due.insert((global.due_us, id));
         self.globals.insert(id, Arc::new(global));
         CommandResult::with_id(id)
@@ -490,8 +500,12 @@ impl Coordinator {
         }
 
         // Ignore the reported status once the branch has been called, because the call's result
-        // takes precedence.
-        if branch.call == CALL_NOT_SENT {
+        // takes precedence. A late failure of an XA branch explains why no database knows it.
+        let is_late_xa_failure = self.requires_confirmation
+            && branch.branch_type == BranchType::Xa
+            && status == BranchStatus::PhaseOneFailed
+            && branch.status != BranchStatus::StopRetry;
+        if branch.call == CALL_NOT_SENT || is_late_xa_failure {
             branch.status = status;
         }
         CommandResult::default()

@@ -208,9 +208,14 @@ impl Branch {
     }
 
     /// Returns whether the branch needs no second phase.
-    pub(super) fn needs_no_phase_two(&self, commit: bool) -> bool {
+    ///
+    /// A client also reports a failed first phase if only the response to its local commit or
+    /// prepare was lost. With `requires_confirmation`, such a branch is therefore rolled back.
+    pub(super) fn needs_no_phase_two(&self, commit: bool, requires_confirmation: bool) -> bool {
+        let may_have_changes =
+            requires_confirmation && matches!(self.branch_type, BranchType::At | BranchType::Xa);
         match self.status {
-            BranchStatus::PhaseOneFailed => true,
+            BranchStatus::PhaseOneFailed => commit || !may_have_changes,
             BranchStatus::PhaseOneReadOnly => commit && self.branch_type == BranchType::Xa,
             _ => false,
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use diwan_wire_seata::{BranchStatus, GlobalStatus};
+use diwan_wire_seata::{BranchStatus, BranchType, GlobalStatus};
 
 use super::SAGA;
 use super::command::Ended;
@@ -43,11 +43,11 @@ impl Coordinator {
 
         // A commit is final, so it releases all locks. A branch that needs no second phase also
         // releases its locks.
-        release_branch_locks(&mut self.locks, global, |branch| {
-            commit || branch.needs_no_phase_two(commit)
-        });
+        let is_done =
+            |branch: &Branch| branch.needs_no_phase_two(commit, self.requires_confirmation);
+        release_branch_locks(&mut self.locks, global, |branch| commit || is_done(branch));
         if !global.is_saga() {
-            global.finish_branches(|branch| branch.needs_no_phase_two(commit));
+            global.finish_branches(is_done);
         }
         self.advance_phase_two(id);
     }
@@ -93,7 +93,7 @@ impl Coordinator {
             return self.end_transaction(id, final_status(status));
         }
 
-        match next_round_step(global, commit) {
+        match next_round_step(global, commit, self.requires_confirmation) {
             RoundStep::Wait => {}
             RoundStep::Call => {
                 // Branches are called one at a time, in reverse order for a rollback. Only an
@@ -232,7 +232,8 @@ impl Coordinator {
 
         // XAER_NOTA means that the database does not know the XA branch. A rollback is retried for
         // a while after the transaction's deadline, and the branch then counts as never prepared.
-        // Seata does the same for a commit, which loses it if the branch is still prepared.
+        // Seata does the same for a commit, and while the branch's process hangs. The branch may
+        // then still be prepared.
         let timeout_us = u64::from(global.timeout_ms) * 1_000;
         let is_nota_expired = now_us
             > global
@@ -248,7 +249,16 @@ impl Coordinator {
             Some(
                 BranchStatus::PhaseTwoCommitFailedXaerNotaRetryable
                 | BranchStatus::PhaseTwoRollbackFailedXaerNotaRetryable,
-            ) => is_nota_expired && !(ended.commit && self.requires_confirmation),
+            ) => {
+                if !self.requires_confirmation {
+                    is_nota_expired
+                } else if ended.commit {
+                    false
+                } else {
+                    branch.status == BranchStatus::PhaseOneFailed
+                        || is_nota_expired && !ended.is_owner_unresponsive
+                }
+            }
             Some(BranchStatus::PhaseTwoCommitFailedUnretryable) if ended.commit => {
                 branch.call = CALL_FAILED;
                 return self.suspend_phase_two(id, GlobalStatus::CommitFailed);
@@ -411,14 +421,20 @@ fn begin_round(global: &mut Global) {
     }
 }
 
-fn next_round_step(global: &Global, commit: bool) -> RoundStep {
+fn next_round_step(global: &Global, commit: bool, requires_confirmation: bool) -> RoundStep {
     // A branch that an operator has stopped does not block the others.
     let active_branches = global.branches.iter();
     let active_branches = active_branches.filter(|branch| branch.status != BranchStatus::StopRetry);
     let has_call_state = |call| active_branches.clone().any(|branch| branch.call == call);
+    // Nothing can depend on the changes of an XA branch, which no other branch has seen.
+    let blocks_older_branches = |branch: &Branch| {
+        branch.call == CALL_FAILED
+            && !(requires_confirmation && branch.branch_type == BranchType::Xa)
+    };
+
     if has_call_state(CALL_IN_FLIGHT) {
         RoundStep::Wait
-    } else if !commit && has_call_state(CALL_FAILED) {
+    } else if !commit && active_branches.clone().any(blocks_older_branches) {
         // Branches roll back in reverse order, so a failed one blocks all earlier ones.
         RoundStep::RoundOver
     } else if has_call_state(CALL_NOT_SENT) {

@@ -166,6 +166,7 @@ impl Harness {
             } else {
                 String::new()
             },
+            is_owner_unresponsive: false,
         }));
     }
 

@@ -159,10 +159,11 @@ fn an_operator_stops_one_branch_and_starts_it_again() {
 }
 
 /// A branch fails after locking a row, and the transaction retries with another branch. The row
-/// stays locked until that branch is rolled back.
+/// stays locked until that branch is rolled back. Log version 2 drops the failed branch at once.
 #[test]
 fn a_row_stays_locked_as_long_as_any_branch_needs_it() {
     let mut harness = Harness::new();
+    harness.state.set_log_version(2);
     let id = harness.begin("t");
     let failed = harness.register(id, BranchType::At, "db", "account:1,2").id;
     harness.fail_phase_one(id, failed);

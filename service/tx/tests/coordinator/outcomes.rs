@@ -1,6 +1,6 @@
 //! Tests that the recorded outcome is one that the branches have confirmed.
 
-use diwan_service_tx::state::{Decision, Kind};
+use diwan_service_tx::state::{Decision, Ended, Kind};
 use diwan_wire_seata::{BranchStatus, BranchType, GlobalStatus};
 
 use crate::harness::{COMMITTED, Harness, ROLLBACKED, SECOND};
@@ -157,6 +157,41 @@ fn an_xa_commit_that_no_database_knows_stays_open() {
         }
         assert_eq!(harness.status(id), status);
     }
+}
+
+#[test]
+fn a_branch_whose_local_commit_has_failed_is_rolled_back_nevertheless() {
+    let unknown = Some(BranchStatus::PhaseTwoRollbackFailedXaerNotaRetryable);
+    for (kind, response) in [(BranchType::At, ROLLBACKED), (BranchType::Xa, unknown)] {
+        let (mut harness, id, [_, credit]) = transfer(kind, None, &[]);
+        harness.fail_phase_one(id, credit);
+        harness.apply(Kind::Rollback(id));
+        assert_eq!(harness.called_resources(), ["credit"]);
+
+        let call = harness.calls.remove(0);
+        harness.finish_call(&call, response);
+        finish(&mut harness);
+        assert_eq!(harness.ended, [(id, GlobalStatus::Rollbacked)]);
+    }
+}
+
+#[test]
+fn an_xa_branch_of_a_hanging_process_stays_open_but_blocks_no_other() {
+    let (mut harness, id, [_, credit]) = transfer(BranchType::Xa, Some(Kind::Rollback), &[]);
+    harness.calls.clear();
+    harness.now_us += 1_000 * SECOND;
+    let unknown = BranchStatus::PhaseTwoRollbackFailedXaerNotaRetryable;
+    harness.apply(Kind::Ended(Ended {
+        transaction: id,
+        branch: credit,
+        status: Some(unknown.byte().into()),
+        is_owner_unresponsive: true,
+        ..Ended::default()
+    }));
+
+    assert_eq!(harness.called_resources(), ["debit"]);
+    finish(&mut harness);
+    assert_eq!(harness.status(id), GlobalStatus::RollbackRetrying);
 }
 
 #[test]

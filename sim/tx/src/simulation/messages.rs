@@ -128,6 +128,7 @@ impl Simulation {
                         Some(_) => String::new(),
                         None => "no response".into(),
                     },
+                    is_owner_unresponsive: false,
                 }));
             }
         }

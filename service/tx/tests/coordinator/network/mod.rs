@@ -3,8 +3,8 @@
 mod cluster;
 
 use diwan_wire_seata::BranchStatus::{
-    PhaseTwoCommitFailedXaerNotaRetryable as UnknownBranch, PhaseTwoCommitted as Done,
-    PhaseTwoRollbacked,
+    PhaseTwoCommitFailedRetryable, PhaseTwoCommitFailedXaerNotaRetryable as UnknownBranch,
+    PhaseTwoCommitted as Done, PhaseTwoRollbacked,
 };
 use diwan_wire_seata::{BranchType, ExceptionCode, GlobalStatus, Message};
 
@@ -48,6 +48,18 @@ fn an_xa_branch_without_its_connection_is_offered_to_every_instance() {
         second.respond_to_call(responses[1]);
         assert_eq!(first.receive_commit_status(), status, "{version}");
     }
+}
+
+#[test]
+fn another_instance_finishes_an_xa_branch_on_which_its_owner_fails() {
+    let cluster = Cluster::start();
+    let [mut owner, mut other] = [1, 0].map(|node| cluster.connect(node, NEW));
+    let xid = owner.begin_with_branch(BranchType::Xa, "");
+
+    owner.send(&commit(&xid));
+    owner.respond_to_call(PhaseTwoCommitFailedRetryable);
+    other.respond_to_call(Done);
+    assert_eq!(owner.receive_commit_status(), GlobalStatus::Committed);
 }
 
 #[test]
