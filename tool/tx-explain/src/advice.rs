@@ -347,10 +347,10 @@ impl Adviser<'_> {
     pub(crate) fn not_prepared(&self, assumed_location: Option<&str>) -> Advice {
         let (state, description) = if self.phase == Phase::Commit {
             (
-                "Either it was committed and the confirmation was lost, or it was rolled back \
-                 outside the coordinator.",
-                "Check whether the branch's changes are in the database, and make them by hand if \
-                 they are not. Then finish without the branch.",
+                "It was committed and the confirmation was lost, it only read and MariaDB has \
+                 discarded it, or it was rolled back outside the coordinator.",
+                "If the branch has written anything, check whether that is in the database, and \
+                 write it by hand if it is not. Then finish without the branch.",
             )
         } else {
             (

@@ -232,7 +232,10 @@ impl Database {
     /// Returns whether the server holds a prepared XA transaction for the branch.
     pub(crate) fn is_prepared(&mut self, xid: &str, branch_id: i64) -> Result<bool> {
         let data = format!("{xid}-{branch_id}");
-        let prepared = self.query("", "XA RECOVER")?;
+        let prepared = self.query("", "XA RECOVER").map_err(|error| {
+            let hint = "MySQL 8 requires the privilege XA_RECOVER_ADMIN";
+            ExplainError::Query(format!("XA RECOVER failed ({hint}): {error}").into())
+        })?;
         Ok(prepared
             .iter()
             .any(|row| text(row, 0) == XA_FORMAT_ID && text(row, 3) == data))

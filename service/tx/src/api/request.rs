@@ -312,6 +312,21 @@ impl RequestQueue {
     }
 }
 
+/// Returns the prefix of this node's XIDs: its address, unless an XID would then be too long for XA.
+/// Clients use that address only to prefer a node, and any node accepts their requests.
+pub(super) fn xid_label(advertise: &str) -> String {
+    const XA_ID_BYTES_MAX: usize = 64;
+    const ID_DIGITS_MAX: usize = 19;
+
+    if advertise.len() < XA_ID_BYTES_MAX - ID_DIGITS_MAX {
+        format!("{advertise}:")
+    } else {
+        // Clients would try to resolve a shortened name.
+        let port = advertise.rsplit(':').next().unwrap_or_default();
+        format!("0.0.0.0:{port}:")
+    }
+}
+
 /// Returns the transaction ID at the end of an XID, or -1, which matches no transaction, if the XID
 /// is invalid.
 fn transaction_id_from_xid(xid: &str) -> i64 {
@@ -393,5 +408,20 @@ fn to_seata_response(response_kind: ResponseKind, result: &CommandResult, label:
             lockable: result.id == 1,
             outcome,
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_xid_fits_into_an_xa_id() {
+        for host_bytes in 1..100 {
+            let advertise = format!("{}:8091", "h".repeat(host_bytes));
+            let label = xid_label(&advertise);
+            assert!(format!("{label}{}", i64::MAX).len() <= 64, "{label}");
+            assert_eq!(label.starts_with(&advertise), host_bytes < 40);
+        }
     }
 }

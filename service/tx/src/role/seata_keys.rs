@@ -51,6 +51,13 @@ pub(super) fn report_ignored_keys(config: Arc<LocalConfig>, table: &Tx) {
 /// for all remaining keys.
 fn describe_keys(values: &[ConfigValue], undo_log_days: u16) -> Vec<String> {
     let mut warnings = Vec::new();
+    for value in values.iter().filter(|value| has_yaml_server_keys(value)) {
+        warnings.push(format!(
+            "the server keys in {:?} have no effect; for logSaveDays, set tx.undo_log_days",
+            value.data_id
+        ));
+    }
+
     let mut others = Vec::new();
     for (key, value) in server_keys(values) {
         match describe_difference(&key, value.trim(), undo_log_days) {
@@ -81,9 +88,9 @@ fn server_keys(values: &[ConfigValue]) -> BTreeMap<String, String> {
         } else {
             let pairs = diwan_wire_properties::parse(content.trim_start_matches('\u{feff}'));
             for (key, value) in pairs {
-                // Another application's file in the group can have Spring's `server.port`.
-                if key.starts_with("server.") && data_id.to_ascii_lowercase().contains("seata") {
-                    keys.insert(key, value);
+                let key = key.strip_prefix("seata.").unwrap_or(&key);
+                if key.starts_with("server.") && is_seata_file(data_id) {
+                    keys.insert(key.to_owned(), value);
                 }
             }
         }
@@ -91,25 +98,37 @@ fn server_keys(values: &[ConfigValue]) -> BTreeMap<String, String> {
     keys
 }
 
+/// Another application's file in the group can have Spring's `server.port`.
+fn is_seata_file(data_id: &str) -> bool {
+    data_id.to_ascii_lowercase().contains("seata")
+}
+
+fn has_yaml_server_keys(value: &ConfigValue) -> bool {
+    let mut lines = value.content.trim_start_matches('\u{feff}').lines();
+    is_seata_file(&value.data_id) && lines.any(|line| line.trim_start().starts_with("server:"))
+}
+
 /// Returns what the coordinator does instead, if the key changes outcomes or limits.
 fn describe_difference(key: &str, value: &str, undo_log_days: u16) -> Option<String> {
     let is_true = value.eq_ignore_ascii_case("true");
-    let behaviour = match key.strip_prefix("server.")? {
-        "undo.logSaveDays" if value.parse() != Ok(undo_log_days) => {
+    // Seata also accepts Spring's spelling, such as `log-save-days`.
+    let name = key.strip_prefix("server.")?.replace('-', "");
+    let behaviour = match &*name.to_ascii_lowercase() {
+        "undo.logsavedays" if value.parse() != Ok(undo_log_days) => {
             return Some(format!("set tx.undo_log_days, which is {undo_log_days}"));
         }
-        "undo.logDeletePeriod" if value != "86400000" => "undo logs are deleted once a day",
-        "maxCommitRetryTimeout" | "maxRollbackRetryTimeout" if !value.starts_with('-') => {
+        "undo.logdeleteperiod" if value != "86400000" => "undo logs are deleted once a day",
+        "maxcommitretrytimeout" | "maxrollbackretrytimeout" if !value.starts_with('-') => {
             "phase two is retried until it succeeds; see `diwan tx list --stuck`"
         }
-        "rollbackRetryTimeoutUnlockEnable" | "rollbackFailedUnlockEnable" if is_true => {
+        "rollbackretrytimeoutunlockenable" | "rollbackfailedunlockenable" if is_true => {
             "a transaction keeps its locks until it is repaired; see `diwan tx explain`"
         }
-        "xaerNotaRetryTimeout" if value != "60000" => {
+        "xaernotaretrytimeout" if value != "60000" => {
             "after XAER_NOTA, a rollback is retried for at least 60 s, and a commit without limit"
         }
-        "applicationDataLimitCheck" if is_true => "a branch may have 1 MiB of application data",
-        "enableParallelHandleBranch" if is_true => "branches are called one after the other",
+        "applicationdatalimitcheck" if is_true => "a branch may have 1 MiB of application data",
+        "enableparallelhandlebranch" if is_true => "branches are called one after the other",
         "ratelimit.enable" if is_true => "transactions are not rate limited",
         _ => return None,
     };
@@ -122,11 +141,15 @@ mod tests {
 
     #[test]
     fn keys_are_reported_from_files_and_from_single_values() {
-        let file = "\u{feff}server.undo.logSaveDays=30\r\nserver.maxCommitRetryTimeout=-1\r\n\
+        let file = "\u{feff}seata.server.undo.log-save-days=30\r\nserver.maxCommitRetryTimeout=-1\r\n\
                     client.rm.lock.retryTimes=30\r\n";
         let values = [
             ("seataServer.properties", file),
             ("server.maxRollbackRetryTimeout", "5000"),
+            (
+                "seata.yml",
+                "seata:\n  server:\n    undo:\n      log-save-days: 9\n",
+            ),
             ("shop.properties", "server.port=80"),
         ];
         let values = values.map(|(data_id, content)| ConfigValue {
@@ -135,9 +158,10 @@ mod tests {
         });
 
         let warnings = describe_keys(&values, 7);
-        let [retries, days, others] = &warnings[..] else {
+        let [yaml, retries, days, others] = &warnings[..] else {
             panic!("{warnings:?}");
         };
+        assert!(yaml.contains("seata.yml"));
         assert!(retries.contains(r#"server.maxRollbackRetryTimeout = "5000" has no effect"#));
         assert!(days.ends_with("set tx.undo_log_days, which is 7"));
         assert!(others.ends_with("server: server.maxCommitRetryTimeout"));

@@ -23,7 +23,7 @@ use super::contention::Contention;
 use super::delivery::Confirmations;
 use super::lock_queue::LockQueue;
 use super::peers::{self, PeerOperation, PeerResponse, Ports, ReadQuery, Reply};
-use super::request::{Rejection, Responder, ResponseKind};
+use super::request::{Rejection, Responder, ResponseKind, xid_label};
 use super::resources::ResourceChannels;
 use super::{Leadership, Options, Task, undo_logs};
 use crate::state::{
@@ -116,7 +116,7 @@ impl RequestQueue {
             undo_log_days: options.undo_log_days,
             nodes: options.nodes,
             tasks,
-            label: format!("{}:", options.advertise),
+            label: xid_label(&options.advertise),
             channels: OpenChannels::default(),
             resources: ResourceChannels::default(),
             confirmations: Confirmations::default(),
