@@ -13,12 +13,15 @@ from .mysql_client import PASSWORD, USER
 
 CLIENTS = 32
 CASES = {1: "One row", 10_000: "10,000 rows"}
+# By the number of branches. With two, the row stays locked while the second one runs.
+WORKLOADS = {1: "an update", 2: "an update, then an insert"}
 LOCK_FAILURES = Figure("lock failures", "%")
 
 
-def measure_client(run: Run, port: int, pid: int) -> Figures:
+def measure_client(run: Run, branches: int, port: int, pid: int) -> Figures:
     arguments = [
-        *options(tc=f"127.0.0.1:{port}", server_pid=pid, clients=CLIENTS, warmup=run.size(15, quick=3), seconds=run.seconds),
+        *options(tc=f"127.0.0.1:{port}", server_pid=pid, clients=CLIENTS, branches=branches),
+        *options(warmup=run.size(40, quick=3), seconds=run.seconds),
         *options(jdbc=f"jdbc:mariadb://127.0.0.1:{DATABASE_PORTS[0]}/bank", user=USER, password=PASSWORD),
         *(argument for rows in CASES for argument in options(rows=rows)),
     ]
@@ -34,5 +37,6 @@ def compare_at(run: Run, servers: Mapping[str, tuple[int, int]], jvms: Sequence[
     """Compares coordinators, each of which is given by its port and its process ID."""
     with run.scope():
         start_databases(run, DATABASE_PORTS[:1])
-        products = {product: partial(measure_client, run, *server) for product, server in servers.items()}
-        run.compare(f"AT mode on MariaDB, {CLIENTS} clients", products, jvms)
+        for branches, work in WORKLOADS.items():
+            products = {product: partial(measure_client, run, branches, *server) for product, server in servers.items()}
+            run.compare(f"AT mode on MariaDB, {CLIENTS} clients: {work}", products, jvms if branches == 1 else ())

@@ -94,7 +94,7 @@ impl Simulation {
         };
         let xid = tcc.xid.clone();
 
-        let response = self.propose_to_coordinator(Kind::Register(register));
+        let response = self.propose_to_coordinator(Kind::Register(Box::new(register)));
         let branch = response.filter(|response| response.refused.is_none());
         let key = branch.and_then(|branch| {
             let key = branch_key(&xid, branch.id, side).ok()?;

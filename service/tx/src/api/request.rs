@@ -76,10 +76,17 @@ impl Responder {
 
     /// Sends the result of an operation in the form that the client's version understands.
     pub(super) fn send_result(self, kind: ResponseKind, result: &CommandResult, label: &str) {
+        let response = to_seata_response(kind, result, label);
+        // The most frequent responses are the same for all versions.
+        if let Message::GlobalBeginResult { .. }
+        | Message::GlobalCommitResult(_, GlobalStatus::Committed) = response
+        {
+            return self.send(response);
+        }
+
         let (Some(channel), Some(encoding)) = (self.channel(), self.encoding()) else {
             return;
         };
-        let response = to_seata_response(kind, result, label);
         let version = channel.client().version;
         self.send(version.adapt_response(response, encoding.codec, result.is_late));
     }
@@ -250,7 +257,7 @@ impl RequestQueue {
         client: &Client,
         responder: Responder,
     ) {
-        let register = Kind::Register(Register {
+        let register = Kind::Register(Box::new(Register {
             transaction: transaction_id_from_xid(&request.xid),
             branch_type: request.branch_type.byte().into(),
             resource: request.resource_id,
@@ -260,7 +267,7 @@ impl RequestQueue {
             node: self.node_name().to_owned(),
             connection: responder.channel().map_or(0, |channel| channel.id()),
             rows_max: self.branch_rows_max,
-        });
+        }));
         let may_wait = responder.is_alone();
         let reply_to = ReplyTo::Client(responder, ResponseKind::Register);
         self.submit_with_lock_wait(register.into(), reply_to, may_wait);

@@ -89,7 +89,7 @@ mod tests {
                 branch_type: branch_type.byte().into(),
                 ..Register::default()
             };
-            state.apply(Kind::Register(register).into(), 0);
+            state.apply(Kind::Register(Box::new(register)).into(), 0);
 
             let now_us = log_days * DAY_MS * 1_000;
             let days = days_to_keep(&state.freeze(), 7, now_us, wall_days * DAY_MS);

@@ -32,9 +32,9 @@ pub enum Kind {
     /// Begins a global transaction.
     #[prost(message, tag = "1")]
     Begin(Begin),
-    /// Registers a branch.
+    /// Registers a branch. The box keeps the other operations small, which are moved often.
     #[prost(message, tag = "2")]
-    Register(Register),
+    Register(Box<Register>),
     /// Reports the status of a branch.
     #[prost(message, tag = "3")]
     Report(Report),

@@ -57,7 +57,7 @@ pub enum Effect {
         /// Whether to commit rather than roll back.
         commit: bool,
         /// Request to send to the branch.
-        end: BranchEndRequest,
+        end: Box<BranchEndRequest>,
         /// Client that registered the branch, as `application:ip:port`. Empty for a saga.
         client: String,
         /// Connection on which the branch was registered, if it is known.
@@ -179,7 +179,7 @@ impl Coordinator {
 
         match operation.kind {
             Some(Kind::Begin(begin)) => self.begin(begin),
-            Some(Kind::Register(register)) => self.register(register),
+            Some(Kind::Register(register)) => self.register(*register),
             Some(Kind::Report(report)) => self.report_branch(report),
             Some(Kind::Commit(id)) => self.commit(id),
             Some(Kind::Rollback(id)) => {
@@ -634,13 +634,13 @@ pub(super) fn branch_call(global: &Global, branch: &Branch, commit: bool) -> Eff
     Effect::Call {
         transaction: global.id,
         commit,
-        end: BranchEndRequest {
+        end: Box::new(BranchEndRequest {
             xid: global.xid(),
             branch_id: branch.id,
             branch_type: branch.branch_type,
             resource_id: branch.resource.to_string(),
             application_data: branch.application_data.to_string(),
-        },
+        }),
         client: branch.client.to_string(),
         connection: branch.connection.clone(),
         round: global.failed_rounds,
@@ -653,13 +653,13 @@ pub(super) fn saga_call(global: &Global, commit: bool) -> Effect {
     Effect::Call {
         transaction: global.id,
         commit,
-        end: BranchEndRequest {
+        end: Box::new(BranchEndRequest {
             xid: global.xid(),
             branch_id: super::SAGA,
             branch_type: BranchType::Saga,
             resource_id: global.saga_resource(),
             application_data: global.status.name().to_owned(),
-        },
+        }),
         client: String::new(),
         connection: None,
         round: global.failed_rounds,

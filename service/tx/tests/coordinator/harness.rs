@@ -87,7 +87,7 @@ impl Harness {
         resource: &str,
         lock_key: &str,
     ) -> CommandResult {
-        self.apply(Kind::Register(Register {
+        self.apply(Kind::Register(Box::new(Register {
             transaction,
             branch_type: branch_type.byte().into(),
             resource: resource.into(),
@@ -97,7 +97,7 @@ impl Harness {
             node: "10.0.0.9:8701".into(),
             connection: 7,
             rows_max: 0,
-        }))
+        })))
     }
 
     pub(crate) fn operate(

@@ -260,13 +260,13 @@ fn conflict_with_a_rollback_fails_fast_without_auto_commit() {
     harness.apply(Kind::Rollback(first));
 
     let mut register = |application_data: &str| {
-        harness.apply(Kind::Register(Register {
+        harness.apply(Kind::Register(Box::new(Register {
             transaction: second,
             resource: "db".into(),
             lock_key: "t:1".into(),
             application_data: application_data.into(),
             ..Register::default()
-        }))
+        })))
     };
 
     assert_eq!(
@@ -337,11 +337,11 @@ fn late_and_unknown_requests_are_rejected() {
     );
 
     let open = harness.begin("open");
-    let invalid_type = harness.apply(Kind::Register(Register {
+    let invalid_type = harness.apply(Kind::Register(Box::new(Register {
         transaction: open,
         branch_type: 9,
         ..Register::default()
-    }));
+    })));
     assert_eq!(
         exception_code(&invalid_type),
         ExceptionCode::FailedToAddBranch

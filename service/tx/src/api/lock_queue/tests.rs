@@ -65,7 +65,7 @@ impl Leader {
         let mut responses = Vec::new();
         for (client, departure) in departures {
             let result = match departure {
-                Departure::Propose(register) => self.apply(Kind::Register(register)),
+                Departure::Propose(register) => self.apply(Kind::Register(Box::new(register))),
                 Departure::Reject(result) => result,
             };
             responses.push((client, ExceptionCode::from_byte(result.code as u8).unwrap()));

@@ -252,7 +252,7 @@ impl RequestQueue {
         self.flush_needed.notify_one();
         match operation.kind {
             Some(Kind::Register(register)) if takes_locks(&register) => {
-                return self.queue_for_locks(register, request);
+                return self.queue_for_locks(*register, request);
             }
             Some(Kind::Commit(id)) => drop(self.deciding.borrow_mut().insert(id, true)),
             Some(Kind::Rollback(id)) => drop(self.deciding.borrow_mut().insert(id, false)),

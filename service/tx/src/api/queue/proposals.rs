@@ -56,7 +56,7 @@ impl RequestQueue {
         for (request, departure) in departures {
             match departure {
                 Departure::Propose(register) => {
-                    let operation = Kind::Register(register).into();
+                    let operation = Kind::Register(Box::new(register)).into();
                     self.batcher.borrow_mut().push([operation], request);
                 }
                 Departure::Reject(result) => self.respond(request.reply_to, result),

@@ -52,7 +52,10 @@ impl RequestQueue {
                 let registrations = self.lock_queue.borrow_mut().drain().into_iter();
                 let requests = decisions
                     .map(|(operation, request, _)| (operation, request))
-                    .chain(registrations.map(|(it, request)| (Kind::Register(it).into(), request)));
+                    .chain(
+                        registrations
+                            .map(|(it, request)| (Kind::Register(Box::new(it)).into(), request)),
+                    );
                 for (operation, request) in requests {
                     self.retry_later(
                         PeerOperation::Operation(operation),
@@ -77,7 +80,7 @@ impl RequestQueue {
                     connection,
                     round,
                 } => {
-                    let call = BranchCall::new(commit, end, client);
+                    let call = BranchCall::new(commit, *end, client);
                     self.call_branch(transaction, call, connection, round);
                 }
                 Effect::Settled {

@@ -22,19 +22,22 @@ import org.apache.seata.tm.api.GlobalTransaction;
 import org.apache.seata.tm.api.GlobalTransactionContext;
 
 /**
- * Global transactions that each add 1 to a random row in AT mode, for every row count in --rows. It prints one JSON line
- * for each, and fails unless the table's sum equals the number of commits.
+ * Global transactions that each add 1 to a random row in AT mode, for every row count in --rows. With --branches 2, they
+ * then insert an order while they hold that row's global lock. It prints one JSON line for each row count, and fails
+ * unless the table's sum equals the number of commits.
  */
 final class AtBench {
     private record Counts(long commits, long lockFailures) {}
 
     private final DataSource proxied;
     private final int clients;
+    private final boolean insertsOrder;
     private long commits;
 
-    private AtBench(DataSource proxied, int clients) {
+    private AtBench(DataSource proxied, int clients, boolean insertsOrder) {
         this.proxied = proxied;
         this.clients = clients;
+        this.insertsOrder = insertsOrder;
     }
 
     static int run(Options options) throws Exception {
@@ -50,13 +53,14 @@ final class AtBench {
         plain.setPassword(options.get("password", ""));
         plain.setMaxActive(clients + 4);
         try (Connection connection = plain.getConnection(); Statement statement = connection.createStatement()) {
-            statement.execute("DROP TABLE IF EXISTS stock, undo_log");
+            statement.execute("DROP TABLE IF EXISTS stock, orders, undo_log");
             statement.execute(AtCheck.UNDO_LOG);
             statement.execute("CREATE TABLE stock (id INT PRIMARY KEY, sold INT NOT NULL)");
+            statement.execute("CREATE TABLE orders (xid VARCHAR(128) PRIMARY KEY)");
             statement.execute("INSERT INTO stock SELECT seq, 0 FROM seq_1_to_" + rowsMax);
         }
 
-        AtBench bench = new AtBench(new DataSourceProxy(plain), clients);
+        AtBench bench = new AtBench(new DataSourceProxy(plain), clients, options.get("branches", 1) == 2);
         bench.runRound(rowsMax, options.get("warmup", 20));
         for (int rows : rowCounts) {
             bench.measure(rows, options.get("seconds", 10), options.get("server-pid", 0));
@@ -129,6 +133,14 @@ final class AtBench {
                 return false;
             }
             throw error;
+        }
+
+        if (insertsOrder) {
+            try (Connection connection = proxied.getConnection();
+                PreparedStatement insert = connection.prepareStatement("INSERT INTO orders (xid) VALUES (?)")) {
+                insert.setString(1, global.getXid());
+                insert.executeUpdate();
+            }
         }
         global.commit();
         return true;
