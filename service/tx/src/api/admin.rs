@@ -14,16 +14,14 @@ use diwan_wire_admin::tx::{
     LockQuery, RowLock, Transaction, TransactionList, TransactionQuery,
 };
 use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
-use diwan_wire_seata::{BranchStatus, GlobalStatus};
+use diwan_wire_seata::GlobalStatus;
 use prost::Message as _;
 use tokio::time::Instant;
 
 use super::Handle;
 use super::peers::{PeerOperation, PeerResponse};
 use super::queue::ReplyTo;
-use crate::state::{
-    Branch, CommandResult, Coordinator, Decision, Global, Kind, Operate, is_stopped,
-};
+use crate::state::{Branch, CommandResult, Coordinator, Decision, Global, Kind, Operate};
 
 /// A transaction is listed as stuck after this many failed attempts to finish it.
 const STUCK_TRIES: u32 = 3;
@@ -67,23 +65,8 @@ fn describe_transaction(global: &Global, now_us: u64, date_ms: u64) -> Transacti
         tries: global.failed_rounds,
         next_try_ms: (global.due_us > 0).then_some(next_try_ms),
         stuck: is_stuck(global),
-        trouble: describe_trouble(global),
+        trouble: global.last_error.to_string(),
         ended_ms: None,
-    }
-}
-
-/// Returns the last failure, or else the operator's command that holds the transaction up.
-fn describe_trouble(global: &Global) -> String {
-    let mut branches = global.branches.iter();
-    let stopped_branch = branches.find(|branch| branch.status == BranchStatus::StopRetry);
-    if !global.last_error.is_empty() {
-        global.last_error.to_string()
-    } else if is_stopped(global.status) {
-        "an operator has stopped the transaction".to_owned()
-    } else if let Some(branch) = stopped_branch {
-        format!("an operator has stopped branch {}", branch.id)
-    } else {
-        String::new()
     }
 }
 

@@ -59,6 +59,12 @@ impl Coordinator {
             }
         }
 
+        if self.requires_confirmation
+            && let Some(global) = self.global_mut(id)
+        {
+            record_causes(global, decision, operate.branch);
+        }
+
         let commits = is_committing(status);
         match decision {
             Decision::Commit if status == GlobalStatus::Begin => return self.commit(id),
@@ -274,6 +280,29 @@ impl Coordinator {
                 branch.lock_key = without_row(&branch.lock_key, row).into();
             }
         }
+    }
+}
+
+/// Records why the transaction is stuck, where no response has done that.
+fn record_causes(global: &mut Global, decision: Decision, branch: i64) {
+    // A failure in an earlier release shows only in the status that the decision will replace.
+    let failure = if is_committing(global.status) {
+        BranchStatus::PhaseTwoCommitFailedUnretryable
+    } else {
+        BranchStatus::PhaseTwoRollbackFailedUnretryable
+    };
+    for index in 0..global.branches.len() {
+        if has_reported_failure(global, &global.branches[index]) {
+            global.branches[index].failure.get_or_insert(failure);
+        }
+    }
+
+    if global.last_error.is_empty() {
+        global.last_error = match decision {
+            Decision::Stop => "an operator stopped the transaction".into(),
+            Decision::StopBranch => format!("an operator stopped branch {branch}").into(),
+            _ => Box::default(),
+        };
     }
 }
 

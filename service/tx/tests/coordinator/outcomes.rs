@@ -115,7 +115,12 @@ fn a_branch_that_failed_in_an_earlier_release_can_be_forgotten() {
     let call = harness.calls.remove(0);
     harness.finish_call(&call, DIRTY);
 
+    // The failure still counts after a retry that has reached no client.
     harness.state.set_log_version(3);
+    harness.operate(id, Decision::Retry, 0);
+    let call = harness.calls.remove(0);
+    harness.finish_call(&call, None);
+
     harness.operate(id, Decision::ForgetBranch, credit);
     assert_eq!(harness.called_resources(), ["debit"]);
 }
