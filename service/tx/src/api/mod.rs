@@ -51,7 +51,7 @@ const XA_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Options {
     /// Listen address for Seata clients.
     pub listen: SocketAddr,
-    /// Address that clients use to reach this node. XIDs start with it if they have room.
+    /// Address that clients use to reach this node. XIDs start with it unless it is too long.
     pub advertise: String,
     /// Advertised address of the HTTP API.
     pub control: String,
