@@ -245,7 +245,7 @@ impl Database {
 /// Returns a branch's ID for `XA COMMIT` and `XA ROLLBACK`.
 pub(crate) fn xa_id(xid: &str, branch_id: i64) -> String {
     // These statements do not accept the name of a character set.
-    let xid = quote_text(xid);
-    let xid = xid.trim_start_matches("_utf8mb4 ");
+    let literal = quote_text(xid);
+    let xid = literal.trim_start_matches("_utf8mb4 ");
     format!("{xid}, '-{branch_id}', {XA_FORMAT_ID}")
 }

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -114,6 +115,14 @@ pub(super) struct Client {
     /// Client ID, as `application:ip:port`.
     pub(super) id: String,
     pub(super) version: ClientVersion,
+}
+
+/// Returns the address in a client ID, `application:ip:port`, if the ID is of this application.
+pub(super) fn address_in_client_id(id: &str, application: &str) -> Option<SocketAddr> {
+    id.strip_prefix(application)?
+        .strip_prefix(':')?
+        .parse()
+        .ok()
 }
 
 impl Channel {

@@ -15,7 +15,7 @@ use diwan_wire_seata::GlobalStatus;
 use tokio::sync::oneshot;
 
 use super::Handle;
-use super::call::Channel;
+use super::call::{Channel, address_in_client_id};
 use crate::state::{Global, SharedCoordinator};
 
 /// Time for which a count of transactions waits until this node's state is current.
@@ -162,10 +162,9 @@ impl ClientActivity {
 
     /// Returns whether a branch of `global` needs the client for its second phase.
     fn has_branch_in(&self, global: &Global) -> bool {
-        // A client's ID is `application:ip:port`. The port changes when the client reconnects.
+        // The port changes when the client reconnects.
         let is_own = |client: &str| {
-            let address = client.strip_prefix(&self.application);
-            let peer = address.and_then(|it| it.strip_prefix(':')?.parse::<SocketAddr>().ok());
+            let peer = address_in_client_id(client, &self.application);
             peer.is_some_and(|peer| peer.ip().to_canonical() == self.peer.ip().to_canonical())
         };
 

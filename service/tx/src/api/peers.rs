@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::call::CallResult;
 use super::contention::RowContention;
 use super::queue::{ReplyTo, RequestQueue};
-use crate::state::{CommandResult, Kind, Operation};
+use crate::state::{CommandResult, Kind, Operation, success_status};
 
 /// Message class of requests between coordinator nodes.
 pub const TX_CLASS: &str = "diwan.tx";
@@ -203,11 +203,7 @@ impl BranchCall {
 
     /// Returns the status with which the branch confirms this call.
     pub(super) fn success(&self) -> BranchStatus {
-        if self.commit {
-            BranchStatus::PhaseTwoCommitted
-        } else {
-            BranchStatus::PhaseTwoRollbacked
-        }
+        success_status(self.commit)
     }
 
     /// Returns the call without the application's data, which can be large.

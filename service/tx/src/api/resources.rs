@@ -2,12 +2,11 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::rc::Rc;
 
 use diwan_wire_seata::BranchType;
 
-use super::call::Channel;
+use super::call::{Channel, address_in_client_id};
 use super::peers::{BranchCall, Candidate};
 
 /// The most specific fact that a connection shares with a branch's client.
@@ -93,11 +92,7 @@ fn affinity_to_client(
     branch_type: BranchType,
     client: &str,
 ) -> Option<Affinity> {
-    // A client's ID is `application:ip:port`.
-    let own = channel.client();
-    let address = client
-        .strip_prefix(&own.application)
-        .and_then(|rest| rest.strip_prefix(':')?.parse::<SocketAddr>().ok());
+    let address = address_in_client_id(client, &channel.client().application);
     let remote = channel.connection.remote();
 
     match address {

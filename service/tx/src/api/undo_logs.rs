@@ -60,12 +60,7 @@ fn days_to_keep(open: &FrozenTransactions, days: u16, now_us: u64, date_ms: u64)
             let mut branches = global.branches.iter();
             branches.any(|branch| branch.branch_type == BranchType::At)
         })
-        .map(|global| {
-            // The log's time stands still while the cluster is down, and the date can jump.
-            let log_age_ms = now_us.saturating_sub(global.begun_us) / 1_000;
-            let age_ms = log_age_ms.max(date_ms.saturating_sub(global.begun_ms));
-            age_ms / DAY_MS + MARGIN_DAYS
-        });
+        .map(|global| global.longest_age_ms(now_us, date_ms) / DAY_MS + MARGIN_DAYS);
     i16::try_from(needed_days.fold(days.into(), u64::max)).unwrap_or(i16::MAX)
 }
 

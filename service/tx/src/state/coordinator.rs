@@ -283,13 +283,6 @@ impl Coordinator {
         })
     }
 
-    /// Returns whether `transaction` could lock the rows in `lock_key` without a conflict.
-    pub fn is_lockable(&self, resource: &str, lock_key: &str, transaction: i64) -> bool {
-        self.lock_conflicts(resource, lock_key, transaction)
-            .next()
-            .is_none()
-    }
-
     /// Iterates over the rows in `lock_key` that transactions other than `transaction` have locked.
     pub fn lock_conflicts<'a>(
         &'a self,
@@ -305,11 +298,9 @@ impl Coordinator {
         })
     }
 
-    /// Returns whether a transaction may have timed out by its client's clock. That clock keeps
-    /// running while the log has no leader, so the date counts as well as the log's time.
+    /// Returns whether a transaction may have timed out by its client's clock.
     fn is_late_for_client(&self, global: &Global) -> bool {
-        let log_age_ms = self.now_us.saturating_sub(global.begun_us) / 1_000;
-        let age_ms = log_age_ms.max(self.date_ms().saturating_sub(global.begun_ms));
+        let age_ms = global.longest_age_ms(self.now_us, self.date_ms());
         age_ms + CLIENT_TIMEOUT_LEAD_MS > u64::from(global.timeout_ms)
     }
 

@@ -135,6 +135,13 @@ impl Global {
         self.begun_us.saturating_add(timeout_us)
     }
 
+    /// Returns the greater of the transaction's ages by the log's time and by the date. The log's
+    /// time stands still while there is no leader, and the date can jump.
+    pub(crate) fn longest_age_ms(&self, now_us: u64, date_ms: u64) -> u64 {
+        let log_age_ms = now_us.saturating_sub(self.begun_us) / 1_000;
+        log_age_ms.max(date_ms.saturating_sub(self.begun_ms))
+    }
+
     /// Returns whether the transaction is a saga.
     ///
     /// Source:
@@ -171,6 +178,15 @@ impl Global {
     /// Returns the resource ID of a saga as a whole.
     pub(super) fn saga_resource(&self) -> String {
         format!("{}#{}", self.origin.application, self.origin.group)
+    }
+}
+
+/// Returns the status with which a branch confirms a commit or a rollback.
+pub(crate) fn success_status(commit: bool) -> BranchStatus {
+    if commit {
+        BranchStatus::PhaseTwoCommitted
+    } else {
+        BranchStatus::PhaseTwoRollbacked
     }
 }
 

@@ -17,7 +17,7 @@ pub use command::*;
 pub use coordinator::{Config, Coordinator, Effect, LockConflict, LockView};
 pub use frozen::FrozenTransactions;
 pub use global::{Branch, ConnectionId, Global, Origin};
-pub(crate) use global::{has_failed, is_stopped};
+pub(crate) use global::{has_failed, is_stopped, success_status};
 pub(crate) use locks::{normalize_lock_key, parse_rows};
 pub use machine::{SharedCoordinator, Signal};
 

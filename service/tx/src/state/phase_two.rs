@@ -7,7 +7,7 @@ use diwan_wire_seata::{BranchStatus, BranchType, GlobalStatus};
 use super::SAGA;
 use super::command::Ended;
 use super::coordinator::{Coordinator, Effect, branch_call, is_committing, saga_call};
-use super::global::{Branch, CALL_FAILED, CALL_IN_FLIGHT, CALL_NOT_SENT, Global};
+use super::global::{Branch, CALL_FAILED, CALL_IN_FLIGHT, CALL_NOT_SENT, Global, success_status};
 use super::locks::{LockOwner, Locks};
 
 /// Minimum time after the transaction's deadline for which a rollback is retried after `XAER_NOTA`,
@@ -276,11 +276,7 @@ impl Coordinator {
         };
 
         if is_done {
-            branch.status = if ended.commit {
-                BranchStatus::PhaseTwoCommitted
-            } else {
-                BranchStatus::PhaseTwoRollbacked
-            };
+            branch.status = success_status(ended.commit);
             branch.failure = None;
             release_branch_locks(&mut self.locks, global, |branch| branch.id == ended.branch);
             global.finish_branches(|branch| branch.id == ended.branch);
@@ -361,13 +357,7 @@ fn record_response(global: &mut Global, ended: &Ended, status: Option<BranchStat
     let Some(branch) = global.branch_mut(ended.branch) else {
         return;
     };
-    let success = if ended.commit {
-        BranchStatus::PhaseTwoCommitted
-    } else {
-        BranchStatus::PhaseTwoRollbacked
-    };
-
-    if status == Some(success) {
+    if status == Some(success_status(ended.commit)) {
         return branch.clear_failure();
     }
 

@@ -132,6 +132,13 @@ impl Harness {
         }))
     }
 
+    pub(crate) fn is_lockable(&self, resource: &str, lock_key: &str, transaction: i64) -> bool {
+        self.state
+            .lock_conflicts(resource, lock_key, transaction)
+            .next()
+            .is_none()
+    }
+
     /// Returns the locked rows and their owners.
     pub(crate) fn locked_rows(&self) -> BTreeMap<String, (i64, i64)> {
         let sorted = |mut locks: Vec<diwan_service_tx::state::LockView>| {

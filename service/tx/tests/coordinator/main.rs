@@ -110,14 +110,9 @@ fn failed_calls_are_retried_with_exponential_backoff() {
     }
 
     assert_eq!(delays, [1, 2, 4, 8, 16, 30, 30, 30]);
-    assert!(
-        harness
-            .state
-            .global(id)
-            .unwrap()
-            .last_error
-            .ends_with(": nobody")
-    );
+    let global = harness.state.global(id).unwrap();
+    let branch = global.branches[0].id;
+    assert_eq!(*global.last_error, format!("branch {branch}: nobody"));
 
     // A late response to the first call is also accepted.
     let call = harness.take_calls().remove(0);
@@ -221,20 +216,17 @@ fn rows_are_locked_until_the_commit_or_until_they_are_rolled_back() {
 
     let rejected = harness.register(second, BranchType::At, "db", "t:4,3");
     assert_eq!(exception_code(&rejected), ExceptionCode::LockKeyConflict);
-    assert!(
-        harness.state.is_lockable("db", "t:4", second),
-        "all or nothing"
-    );
-    assert!(harness.state.is_lockable("db", "t:1", first));
-    assert!(harness.state.is_lockable("other", "t:1", second));
+    assert!(harness.is_lockable("db", "t:4", second), "all or nothing");
+    assert!(harness.is_lockable("db", "t:1", first));
+    assert!(harness.is_lockable("other", "t:1", second));
 
     // Rolling back the second branch releases its own rows. A row that both branches locked stays
     // with the first.
     harness.apply(Kind::Rollback(first));
     let call = harness.take_calls().remove(0);
     harness.finish_call(&call, ROLLBACKED);
-    assert!(harness.state.is_lockable("db", "t:3", second));
-    assert!(!harness.state.is_lockable("db", "t:2", second));
+    assert!(harness.is_lockable("db", "t:3", second));
+    assert!(!harness.is_lockable("db", "t:2", second));
     let call = harness.take_calls().remove(0);
     harness.finish_call(&call, ROLLBACKED);
     assert_eq!(harness.state.locked_rows(), 0);

@@ -171,8 +171,8 @@ fn a_row_stays_locked_as_long_as_any_branch_needs_it() {
     let other = harness.begin("other");
 
     harness.apply(Kind::Rollback(id));
-    assert!(harness.state.is_lockable("db", "account:1", other));
-    assert!(!harness.state.is_lockable("db", "account:2", other));
+    assert!(harness.is_lockable("db", "account:1", other));
+    assert!(!harness.is_lockable("db", "account:2", other));
 
     let call = harness.take_calls().remove(0);
     harness.finish_call(&call, ROLLBACKED);

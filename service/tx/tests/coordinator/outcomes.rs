@@ -9,7 +9,7 @@ const DIRTY: Option<BranchStatus> = Some(BranchStatus::PhaseTwoRollbackFailedUnr
 
 /// Starts a transaction with the branches `debit` and `credit`, decides it, and gives its calls
 /// these responses.
-fn transfer(
+fn start_transfer(
     kind: BranchType,
     decision: Option<fn(i64) -> Kind>,
     responses: &[Option<BranchStatus>],
@@ -29,7 +29,7 @@ fn transfer(
 }
 
 /// Lets all remaining calls succeed.
-fn finish(harness: &mut Harness) {
+fn confirm_all_calls(harness: &mut Harness) {
     while let Some(call) = harness.calls.pop() {
         harness.finish_call(&call, if call.commit { COMMITTED } else { ROLLBACKED });
     }
@@ -53,7 +53,7 @@ fn a_command_that_could_split_a_transaction_needs_the_override() {
         (Tcc, commit, &[COMMITTED, None], Forget, "committed: "),
     ] {
         let case = format!("{command:?} after {responses:?}");
-        let (mut harness, id, [debit, credit]) = transfer(kind, decision, responses);
+        let (mut harness, id, [debit, credit]) = start_transfer(kind, decision, responses);
         let before = harness.state.global(id).cloned();
 
         let reason = harness.operate(id, command, debit).refused.expect(&case);
@@ -63,27 +63,27 @@ fn a_command_that_could_split_a_transaction_needs_the_override() {
         assert_eq!(harness.state.global(id).cloned(), before, "{case}");
 
         assert_eq!(harness.force(id, command, debit).refused, None, "{case}");
-        finish(&mut harness);
+        confirm_all_calls(&mut harness);
         assert_eq!(harness.ended, [(id, GlobalStatus::Finished)], "{case}");
     }
 }
 
 #[test]
 fn a_reversal_waits_for_the_call_in_flight() {
-    let (mut harness, id, _) = transfer(BranchType::At, Some(Kind::Rollback), &[]);
+    let (mut harness, id, _) = start_transfer(BranchType::At, Some(Kind::Rollback), &[]);
     let reason = harness.force(id, Decision::Commit, 0).refused.unwrap();
     assert!(reason.contains("is in flight"), "{reason}");
 
     harness.operate(id, Decision::Stop, 0);
-    finish(&mut harness);
+    confirm_all_calls(&mut harness);
     assert_eq!(harness.force(id, Decision::Commit, 0).refused, None);
 }
 
 #[test]
 fn an_override_that_is_not_needed_leaves_the_outcome_plain() {
-    let (mut harness, id, _) = transfer(BranchType::At, None, &[]);
+    let (mut harness, id, _) = start_transfer(BranchType::At, None, &[]);
     harness.force(id, Decision::Rollback, 0);
-    finish(&mut harness);
+    confirm_all_calls(&mut harness);
     assert_eq!(harness.ended, [(id, GlobalStatus::Rollbacked)]);
 }
 
@@ -94,7 +94,7 @@ fn a_failed_branch_keeps_its_response_and_can_be_retried_or_forgotten() {
         (Decision::ForgetBranch, GlobalStatus::Finished),
     ] {
         let (mut harness, id, [_, credit]) =
-            transfer(BranchType::At, Some(Kind::Rollback), &[DIRTY]);
+            start_transfer(BranchType::At, Some(Kind::Rollback), &[DIRTY]);
         let global = harness.state.global(id).unwrap();
         let name = "PhaseTwo_RollbackFailed_Unretryable";
         assert_eq!(Some(global.branches[1].shown_status()), DIRTY);
@@ -103,14 +103,14 @@ fn a_failed_branch_keeps_its_response_and_can_be_retried_or_forgotten() {
 
         // The debit is rolled back without a further command.
         assert_eq!(harness.operate(id, command, credit).refused, None);
-        finish(&mut harness);
+        confirm_all_calls(&mut harness);
         assert_eq!(harness.ended, [(id, end)]);
     }
 }
 
 #[test]
 fn a_branch_that_failed_in_an_earlier_release_can_be_forgotten() {
-    let (mut harness, id, [_, credit]) = transfer(BranchType::At, Some(Kind::Rollback), &[]);
+    let (mut harness, id, [_, credit]) = start_transfer(BranchType::At, Some(Kind::Rollback), &[]);
     harness.state.set_log_version(2);
     let call = harness.calls.remove(0);
     harness.finish_call(&call, DIRTY);
@@ -152,7 +152,7 @@ fn an_xa_commit_that_no_database_knows_stays_open() {
         (3, Kind::Rollback, unknown_rollback, GlobalStatus::Finished),
         (2, commit, unknown_commit, GlobalStatus::Finished),
     ] {
-        let (mut harness, id, _) = transfer(BranchType::Xa, Some(decision), &[]);
+        let (mut harness, id, _) = start_transfer(BranchType::Xa, Some(decision), &[]);
         harness.state.set_log_version(version);
         for _ in 0..100 {
             while let Some(call) = harness.calls.pop() {
@@ -168,21 +168,21 @@ fn an_xa_commit_that_no_database_knows_stays_open() {
 fn a_branch_whose_local_commit_has_failed_is_rolled_back_nevertheless() {
     let unknown = Some(BranchStatus::PhaseTwoRollbackFailedXaerNotaRetryable);
     for (kind, response) in [(BranchType::At, ROLLBACKED), (BranchType::Xa, unknown)] {
-        let (mut harness, id, [_, credit]) = transfer(kind, None, &[]);
+        let (mut harness, id, [_, credit]) = start_transfer(kind, None, &[]);
         harness.fail_phase_one(id, credit);
         harness.apply(Kind::Rollback(id));
         assert_eq!(harness.called_resources(), ["credit"]);
 
         let call = harness.calls.remove(0);
         harness.finish_call(&call, response);
-        finish(&mut harness);
+        confirm_all_calls(&mut harness);
         assert_eq!(harness.ended, [(id, GlobalStatus::Rollbacked)]);
     }
 }
 
 #[test]
 fn an_xa_branch_of_a_hanging_process_stays_open_but_blocks_no_other() {
-    let (mut harness, id, [_, credit]) = transfer(BranchType::Xa, Some(Kind::Rollback), &[]);
+    let (mut harness, id, [_, credit]) = start_transfer(BranchType::Xa, Some(Kind::Rollback), &[]);
     harness.calls.clear();
     harness.now_us += 1_000 * SECOND;
     let unknown = BranchStatus::PhaseTwoRollbackFailedXaerNotaRetryable;
@@ -195,23 +195,23 @@ fn an_xa_branch_of_a_hanging_process_stays_open_but_blocks_no_other() {
     }));
 
     assert_eq!(harness.called_resources(), ["debit"]);
-    finish(&mut harness);
+    confirm_all_calls(&mut harness);
     assert_eq!(harness.status(id), GlobalStatus::RollbackRetrying);
 }
 
 #[test]
 fn a_reversal_in_log_version_2_is_replayed_unchecked() {
-    let (mut harness, id, _) = transfer(BranchType::At, Some(Kind::Rollback), &[DIRTY]);
+    let (mut harness, id, _) = start_transfer(BranchType::At, Some(Kind::Rollback), &[DIRTY]);
     harness.state.set_log_version(2);
     harness.operate(id, Decision::Commit, 0);
-    finish(&mut harness);
+    confirm_all_calls(&mut harness);
     assert_eq!(harness.ended, [(id, GlobalStatus::Committed)]);
 }
 
 #[test]
 fn a_rollback_near_the_deadline_is_marked_as_late() {
     for (elapsed_s, is_late) in [(58, false), (60, true)] {
-        let (mut harness, id, _) = transfer(BranchType::Tcc, None, &[]);
+        let (mut harness, id, _) = start_transfer(BranchType::Tcc, None, &[]);
         harness.now_us += elapsed_s * SECOND;
         assert_eq!(harness.apply(Kind::Rollback(id)).is_late, is_late);
     }

@@ -12,7 +12,7 @@ use cluster::{Cluster, register_error, register_request, xid_request};
 
 const NEW: &str = "2.6.0";
 
-fn commit(xid: &str) -> Message {
+fn commit_request(xid: &str) -> Message {
     Message::GlobalCommit(xid_request(xid))
 }
 
@@ -23,7 +23,7 @@ fn phase_two_goes_to_the_registering_connection_on_either_node() {
 
     for instance in &mut instances {
         let xid = instance.begin_with_branch(BranchType::Tcc, "");
-        instance.send(&commit(&xid));
+        instance.send(&commit_request(&xid));
         instance.respond_to_call(Done);
         assert_eq!(instance.receive_commit_status(), GlobalStatus::Committed);
     }
@@ -43,7 +43,7 @@ fn an_xa_branch_without_its_connection_is_offered_to_every_instance() {
         let [mut first, mut second] = [0, 1].map(|node| cluster.connect(node, version));
         cluster.disconnect(owner);
 
-        first.send(&commit(&xid));
+        first.send(&commit_request(&xid));
         first.respond_to_call(responses[0]);
         second.respond_to_call(responses[1]);
         assert_eq!(first.receive_commit_status(), status, "{version}");
@@ -56,7 +56,7 @@ fn another_instance_finishes_an_xa_branch_on_which_its_owner_fails() {
     let [mut owner, mut other] = [1, 0].map(|node| cluster.connect(node, NEW));
     let xid = owner.begin_with_branch(BranchType::Xa, "");
 
-    owner.send(&commit(&xid));
+    owner.send(&commit_request(&xid));
     owner.respond_to_call(PhaseTwoCommitFailedRetryable);
     other.respond_to_call(Done);
     assert_eq!(owner.receive_commit_status(), GlobalStatus::Committed);
@@ -86,7 +86,7 @@ fn an_xa_confirmation_survives_a_failover() {
     let xid = owner.begin_with_branch(BranchType::Xa, "");
 
     let mut manager = cluster.connect(0, NEW);
-    manager.send(&commit(&xid));
+    manager.send(&commit_request(&xid));
     manager.wait_for_status(&xid, GlobalStatus::Committing);
     cluster.lose_entry(|| owner.respond_to_call(Done));
 
@@ -102,7 +102,7 @@ fn a_stopping_node_waits_for_an_xa_confirmation() {
     let xid = owner.begin_with_branch(BranchType::Xa, "");
 
     let mut manager = cluster.connect(0, NEW);
-    manager.send(&commit(&xid));
+    manager.send(&commit_request(&xid));
     owner.wait_for_data();
     cluster.stop(1, || owner.respond_to_call(Done));
     assert_eq!(manager.receive_commit_status(), GlobalStatus::Committed);
