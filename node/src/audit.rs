@@ -46,7 +46,7 @@ const READ_ONLY_POST_ROUTES: [&str; 5] = [
     "/saga/v1/check",
 ];
 /// Request parameters that identify the change and its object. Only these are recorded.
-const RECORDED_PARAMETERS: [&str; 29] = [
+const RECORDED_PARAMETERS: [&str; 31] = [
     "namespaceId",
     "tenant",
     "groupName",
@@ -76,6 +76,8 @@ const RECORDED_PARAMETERS: [&str; 29] = [
     "import",
     "clone",
     "beta",
+    "by",
+    "allow_unbalanced",
 ];
 
 /// Handle to the audit log for one listening port. Cheap to clone.

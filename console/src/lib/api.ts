@@ -2131,6 +2131,8 @@ export interface Saga {
   retry: SagaRetry | null;
   /** Whether the saga is archived. An archived saga must be reloaded before any other operation. */
   is_archived: boolean;
+  /** The `Wait` states in which the saga and its sub-sagas are. */
+  waits: SagaWait[];
 }
 
 export interface SagaCheck {
@@ -2184,10 +2186,16 @@ export interface SagaDetails {
   retry: SagaRetry | null;
   /** Whether the saga is archived. An archived saga must be reloaded before any other operation. */
   is_archived: boolean;
+  /** The `Wait` states in which the saga and its sub-sagas are. */
+  waits: SagaWait[];
   variables: Record<string, unknown>;
   history: SagaStep[];
   /** The ID of the saga's trace. The trace exists only if tracing is on. */
   trace: string | null;
+  /** The names of the signals that have arrived early, and that no `Wait` state has taken yet. */
+  kept_signals: string[];
+  /** Whether `variables` and `history` are empty because this node's archive lacks the saga. Only */
+  lacks_history: boolean;
 }
 
 /** The layout of a saga definition. */
@@ -2250,6 +2258,13 @@ export interface SagaRetry {
   due_ms: number | null;
 }
 
+/** The result of an accepted signal. */
+export type SagaSignalOutcome = "delivered" | "kept" | "repeated";
+
+export interface SagaSignalReceipt {
+  outcome: SagaSignalOutcome;
+}
+
 /** The execution of one state. */
 export interface SagaStep {
   /** The step's number. `1.2` repeats step 1, and `1-2` compensates it. */
@@ -2262,6 +2277,16 @@ export interface SagaStep {
   input: unknown[];
   output: unknown;
   exception: SagaException | null;
+}
+
+/** A `Wait` state in which a saga is. */
+export interface SagaWait {
+  /** The name of the state. In a sub-saga, it follows the name of the calling state and a slash. */
+  state: string;
+  /** The name of the signal. */
+  signal: string;
+  /** The time at which the saga continues without the signal. */
+  deadline_ms: number;
 }
 
 export interface ScrapeTargetList {

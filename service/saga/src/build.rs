@@ -1,12 +1,13 @@
 //! Builder for saga definitions in Rust.
 //!
-//! The result is JSON in Seata's state language, which Seata's engine can also load. Methods refer
-//! to states by handle instead of by name, so a transition cannot point to a missing state.
+//! The result is JSON in Seata's state language, which Seata's engine can also load unless it has a
+//! [`Task::wait`]. Methods refer to states by handle instead of by name, so a transition cannot
+//! point to a missing state.
 //!
 //! ```
 //! use diwan_service_saga::build::{Machine, Recover, Status, Task};
 //!
-//! let mut transfer = Machine::new("transfer", "1").recover(Recover::Pivot);
+//! let mut transfer = Machine::new("transfer", "1").recover(Recover::Pivot).plain_parameters();
 //! let succeed = transfer.succeed("Succeed");
 //! let refund = transfer.task("Refund", Task::call("bank", "refund").input("$.[from]").input("$.[amount]"));
 //! let credit = Task::call("bank", "credit")
@@ -82,9 +83,26 @@ impl Machine {
         self.attributes
             .insert("RecoverStrategy".into(), strategy.into());
         if recover == Recover::Pivot {
-            self.attributes
-                .insert("Extensions".into(), json!({"recover": "Pivot"}));
+            return self.with_extension("recover", "Pivot".into());
         }
+        self
+    }
+
+    /// Declares that the start parameters are plain data, so that a caller cannot select Java types
+    /// with keys such as `$class`.
+    #[must_use]
+    pub fn plain_parameters(self) -> Self {
+        self.with_extension("plain_parameters", true.into())
+    }
+
+    /// Sets the saga's timeout, which includes the time for which it waits for signals.
+    #[must_use]
+    pub fn timeout_ms(self, timeout_ms: u64) -> Self {
+        self.with_extension("saga_timeout_ms", timeout_ms.into())
+    }
+
+    fn with_extension(mut self, key: &str, value: Value) -> Self {
+        self.attributes.entry("Extensions").or_insert(Value::Null)[key] = value;
         self
     }
 
@@ -210,6 +228,23 @@ impl Task {
     #[must_use]
     pub fn script(content: &str) -> Self {
         Self::with_type("ScriptTask").with_attribute("ScriptContent", content)
+    }
+
+    /// Creates a state that waits for a signal, whose value is its result. Without the signal, the
+    /// saga continues at `on_timeout`.
+    #[must_use]
+    pub fn wait(signal: &str, timeout_seconds: f64, on_timeout: &State) -> Self {
+        Self::with_type("Wait")
+            .with_attribute("Signal", signal)
+            .with_attribute("TimeoutSeconds", timeout_seconds)
+            .with_attribute("OnTimeout", on_timeout.0.as_str())
+    }
+
+    /// Declares that the status rules of this state give the result of the state named `payment`,
+    /// which completes after its call has returned.
+    #[must_use]
+    pub fn settles(self, payment: &str) -> Self {
+        self.with_map_entry("Extensions", "settles", payment.into())
     }
 
     /// Appends an argument to the task's input.

@@ -21,7 +21,7 @@ fn build_transfer(check_task: Task) -> Value {
     let undo = machine.compensate("Undo", &failed);
     let refund = machine.task(
         "Refund",
-        Task::call("bank", "refund").input(json!(["$.[from]", 10])),
+        Task::call("bank", "refund").input(json!(["$.[part]", 10])),
     );
 
     let net = Task::call("bank", "credit")

@@ -532,7 +532,7 @@ fn value_nesting_and_variable_count_are_limited() {
 }
 
 #[test]
-fn business_keys_are_unique_among_live_sagas() {
+fn business_keys_are_unique_among_live_and_remembered_sagas() {
     let names = Rc::new(RefCell::new(Vec::new()));
     let mut harness = SagaHarness::new(Config::default(), |_| None);
     harness.define(&build_definition("m", json!(null), json!({"A": service_task("a", json!({"Input": ["$.[_business_key_]", {"n": "$Sequence.BUSINESS_KEY|SIMPLE"}]}))})));
@@ -560,6 +560,7 @@ fn business_keys_are_unique_among_live_sagas() {
 
     let call = harness.unanswered[0];
     harness.deliver_outcome(call, succeeds_with(json!(1)).unwrap());
+    harness.advance_to(7 * 86_400_000);
     harness.apply(start("t")).unwrap();
 }
 

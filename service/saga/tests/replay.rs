@@ -359,7 +359,9 @@ fn snapshot_is_consistent_while_sagas_keep_running() {
         let write = machine.snapshot();
         write(&mut writer).unwrap();
 
-        assert!(writer.written == expected.as_bytes(), "seed {seed}");
+        let (copy, _signals) = Shared::new(Config::default(), None);
+        copy.machine().restore(&mut &writer.written[..]).unwrap();
+        assert!(snapshot_json(&copy.lock()) == expected, "seed {seed}");
         assert_ne!(
             snapshot_json(&writer.shared.lock()),
             expected,

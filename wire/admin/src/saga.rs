@@ -38,7 +38,8 @@ pub struct MachineList {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct StartSaga {
-    /// Idempotency key: repeating the request does not start a second saga.
+    /// Idempotency key: repeating the request returns the first saga. The same ID with another
+    /// definition, tenant, business key or parameters is rejected with 409.
     pub id: String,
     pub machine: String,
     #[serde(default)]
@@ -61,6 +62,8 @@ pub struct SagaQuery {
     pub running: bool,
     /// Selects sagas with a failed call that is being retried under the state's `Retry` policy.
     pub retrying: bool,
+    /// Selects sagas that wait for a signal.
+    pub waiting: bool,
     /// Lists sagas from this node's archive, the newest first.
     pub ended: bool,
     /// Selects the sagas of this definition.
@@ -97,6 +100,21 @@ pub struct Saga {
     pub retry: Option<SagaRetry>,
     /// Whether the saga is archived. An archived saga must be reloaded before any other operation.
     pub is_archived: bool,
+    /// The `Wait` states in which the saga and its sub-sagas are.
+    pub waits: Vec<SagaWait>,
+}
+
+/// A `Wait` state in which a saga is.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaWait {
+    /// The name of the state. In a sub-saga, it follows the name of the calling state and a slash.
+    pub state: String,
+    /// The name of the signal.
+    pub signal: String,
+    /// The time at which the saga continues without the signal.
+    pub deadline_ms: u64,
 }
 
 /// A failed call that is being retried under the state's `Retry` policy.
@@ -130,6 +148,61 @@ pub struct SagaDetails {
     pub history: Vec<SagaStep>,
     /// The ID of the saga's trace. The trace exists only if tracing is on.
     pub trace: Option<String>,
+    /// The names of the signals that have arrived early, and that no `Wait` state has taken yet.
+    pub kept_signals: Vec<String>,
+    /// Whether `variables` and `history` are empty because this node's archive lacks the saga. Only
+    /// the response to a repeated start can lack them.
+    pub lacks_history: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaOperationQuery {
+    /// Applies the operation although it can create money, lose money or pay twice. Without it,
+    /// such an operation is rejected with 409.
+    pub allow_unbalanced: bool,
+}
+
+/// The kind of name by which a request selects a saga.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum SagaNameKind {
+    Id,
+    BusinessKey,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaSignalQuery {
+    /// The kind of name in the path. By default it may be either, unless it is the ID of one saga
+    /// and the business key of another.
+    pub by: Option<SagaNameKind>,
+    /// The tenant of the business key.
+    pub tenant: String,
+}
+
+/// The result of an accepted signal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum SagaSignalOutcome {
+    /// The saga was waiting for the signal, and has continued.
+    #[default]
+    Delivered,
+    /// The saga will take the signal when it reaches a state that waits for it.
+    Kept,
+    /// The saga has accepted the same signal with the same value before.
+    Repeated,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SagaSignalReceipt {
+    pub outcome: SagaSignalOutcome,
 }
 
 /// The execution of one state.

@@ -13,8 +13,8 @@ mod types;
 pub use generate::{GenerateError, GeneratedCode, Generator};
 pub use generic::{TooComplex, generalize, realize};
 pub use json::{
-    ConversionError, InferredType, alternatives_with_doubles, convert_text, from_plain_json,
-    from_value, from_value_legacy, infer_type, parse_exact_json, parse_plain_json, to_plain_json,
-    to_value,
+    ConversionError, InferredType, alternatives_with_doubles, convert_text, escape_markers,
+    from_plain_json, from_value, from_value_legacy, infer_type, parse_exact_json, parse_plain_json,
+    to_plain_json, to_value,
 };
 pub use types::{JarError, Types};

@@ -14,6 +14,9 @@ impl Explorer<'_, '_> {
         let name = self.program.qualified_name(node);
         let machine: &Machine = self.program.copies[copy].machine;
 
+        if self.report_refund_after_wait(&scenario, node) {
+            return;
+        }
         if machine.recover == Some(Recover::Pivot) && scenario.is_past_pivot(self.program, copy) {
             scenario.runs[copy].status = Some(Status::Unknown);
             return self.on_instance_stopped(
@@ -201,19 +204,15 @@ impl Explorer<'_, '_> {
         scenario.runs[copy].is_forward = true;
 
         // A state inside a fork resumes the outermost fork, which skips its successful states.
-        if let Some(mut fork) = machine.fork_of(self.program.state_id(last)) {
-            while let Some(outer) = machine.fork_of(fork) {
-                fork = outer;
-            }
+        if let Some(fork) = machine.outermost_fork_of(self.program.state_id(last)) {
             scenario.at = Position::Enter(self.program.node(copy, fork), true);
             return self.add_scenario(scenario, step);
         }
 
-        let is_done = matches!(
-            scenario.marks[last].record,
-            Some(Status::Succeeded | Status::Skipped)
-        );
-        scenario.at = match (is_done, self.program.next(last)) {
+        let status = scenario.marks[last].record.unwrap_or(Status::Running);
+        let is_done = matches!(status, Status::Succeeded | Status::Skipped);
+        let next = self.program.state(last).next_after(status);
+        scenario.at = match (is_done, next.map(|next| self.program.node(copy, next))) {
             (true, None) => return cannot_resume(self, scenario),
             (true, Some(next)) => Position::Enter(next, false),
             (false, _) => Position::Enter(last, true),

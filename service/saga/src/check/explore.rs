@@ -10,6 +10,7 @@ use super::Rule;
 use super::outcome::{self, ActualEffect, Outcome};
 use super::program::{Node, Program};
 use super::scenario::{Position, Scenario, StateMark};
+use super::waits::with_pending_fates;
 use crate::engine::{Exception, Status};
 use crate::failure::Superclasses;
 use crate::lang::{Money, StateKind, Task, Work};
@@ -80,25 +81,20 @@ pub(super) fn explore_all_paths(
         violations: BTreeMap::new(),
     };
 
-    // The list of scenarios is the queue of the search: a visit appends the new successors.
     explorer.add_scenario(Scenario::new(program), String::new());
-    while explorer.current_scenario < explorer.scenarios.len() {
-        let count = explorer.scenarios.len();
-        if count > SCENARIOS_MAX || count * program.len() > MARKS_MAX {
-            let start = program.start_node(0);
-            let message = format!(
-                "the check is incomplete: the definition has more than {count} scenarios to explore"
-            );
-            explorer.report_violation(Rule::TooLarge, start, message);
-            break;
-        }
-        let scenario = Rc::clone(&explorer.scenarios[explorer.current_scenario]);
-        explorer.visit(Scenario::clone(&scenario));
-        explorer.current_scenario += 1;
-    }
-
-    explorer.report_conflicting_paths();
+    explorer.search(Explorer::visit);
     explorer.report_livelock();
+
+    // Operators come second, so that a finding involves one only if it has to.
+    if program.moves_money() && explorer.violations.is_empty() {
+        let visited_count = explorer.scenarios.len();
+        explorer.search(|explorer, scenario| {
+            explorer.explore_operator_commands(&scenario);
+            if explorer.current_scenario >= visited_count {
+                explorer.visit(scenario);
+            }
+        });
+    }
     explorer.violations.into_values().collect()
 }
 
@@ -130,7 +126,10 @@ fn contradicts_earlier_attempt(previous: StateMark, number: usize, outcome: &Out
 fn recorded_status(task: &Task, previous: StateMark, outcome: &Outcome, is_retry: bool) -> Status {
     let may_have_taken_effect =
         is_retry && task.is_for_update && previous.record == Some(Status::Unknown);
-    if may_have_taken_effect && outcome.status == Status::Failed && is_network_failure(outcome) {
+    let is_undelivered_retry = may_have_taken_effect && is_network_failure(outcome);
+    // The elements of a loop that succeeded earlier keep their own records.
+    let has_executed_elements = previous.done == ActualEffect::Partly;
+    if outcome.status == Status::Failed && (is_undelivered_retry || has_executed_elements) {
         Status::Unknown
     } else {
         outcome.status
@@ -138,6 +137,28 @@ fn recorded_status(task: &Task, previous: StateMark, outcome: &Outcome, is_retry
 }
 
 impl Explorer<'_, '_> {
+    /// Visits all scenarios. Their list is the queue of the search, because a visit appends the new
+    /// successors. The limits apply to the scenarios that this search adds.
+    fn search(&mut self, visit: impl Fn(&mut Self, Scenario)) {
+        let earlier_count = self.scenarios.len() - 1;
+        self.current_scenario = 0;
+        while self.current_scenario < self.scenarios.len() {
+            let count = self.scenarios.len() - earlier_count;
+            if count > SCENARIOS_MAX || count * self.program.len() > MARKS_MAX {
+                let message = format!(
+                    "the check is incomplete: the definition has more than {count} scenarios to explore"
+                );
+                self.report_violation(Rule::TooLarge, self.program.start_node(0), message);
+                break;
+            }
+
+            let scenario = Scenario::clone(&self.scenarios[self.current_scenario]);
+            visit(self, scenario);
+            self.current_scenario += 1;
+        }
+        self.report_conflicting_paths();
+    }
+
     pub fn add_scenario(&mut self, scenario: Scenario, step: String) {
         let next = self.scenarios.len();
         let scenario = Rc::new(scenario);
@@ -341,6 +362,10 @@ impl Explorer<'_, '_> {
             return self.continue_to_next(scenario, node, name);
         }
 
+        if let Some(wait) = task.wait() {
+            return self.explore_wait(scenario, node, task, wait);
+        }
+
         match (&task.work, self.program.child_copies[node]) {
             (Work::SubMachine(_), Some(child)) => {
                 self.start_child(scenario, node, child, is_retry, name)
@@ -350,22 +375,37 @@ impl Explorer<'_, '_> {
             }
             (Work::Service(_) | Work::Script(_), _) => {
                 self.check_transfer_order(&scenario, node);
-                let machine = self.program.machine_of(node);
-                let outcomes = self.outcomes.entry(node);
-                let outcomes = outcomes
-                    .or_insert_with(|| outcome::outcomes_of_task(task, machine, self.superclasses))
-                    .clone();
+                if self.program.settled_by(node).is_some() {
+                    self.explore_report(scenario.clone(), node, task);
+                }
 
-                for (number, outcome) in outcomes.iter().enumerate() {
+                for (number, outcome) in self.outcomes_of(node, task).iter().enumerate() {
                     // A repeated rejection is certain. Any other failure is a chance event.
                     let is_repeated_rejection =
                         scenario.marks[node].rejection_outcome.map(usize::from) == Some(number);
-                    self.by_chance = outcome.status != Status::Succeeded && !is_repeated_rejection;
+                    let is_success = outcome.status == Status::Succeeded || outcome.is_accepted;
+                    self.by_chance = !is_success && !is_repeated_rejection;
                     self.apply_outcome(scenario.clone(), node, task, (number, outcome), is_retry);
                     self.by_chance = false;
                 }
             }
         }
+    }
+
+    /// Returns the outcomes of a call or a script, without the results of a settling state.
+    fn outcomes_of(&mut self, node: Node, task: &Task) -> Vec<Outcome> {
+        let program = self.program;
+        let outcomes = self.outcomes.entry(node).or_insert_with(|| {
+            let machine = program.machine_of(node);
+            let mut outcomes = outcome::outcomes_of_task(task, machine, self.superclasses);
+            if program.settled_by(node).is_some() {
+                outcomes.retain(|outcome| outcome.exception.is_some());
+            } else if program.is_payment(node) {
+                outcomes = with_pending_fates(outcomes);
+            }
+            outcomes
+        });
+        outcomes.clone()
     }
 
     /// Continues `scenario` with one outcome of the task at `node`: records the task's status and
@@ -389,9 +429,11 @@ impl Explorer<'_, '_> {
         let copy = self.program.copy_of(node);
         let run = &mut scenario.runs[copy];
         let is_retry = is_retry || run.is_forward;
-        if !is_retry {
+        let is_payment = self.program.is_payment(node);
+        // A settlement supersedes the records that are still open.
+        if !is_retry && self.program.settled_by(node).is_none() {
             run.kept_failed |= previous.record == Some(Status::Failed);
-            run.kept_unknown |= previous.record == Some(Status::Unknown);
+            run.kept_unknown |= previous.record == Some(Status::Unknown) && !is_payment;
         }
         run.last = Some(node);
 
@@ -409,6 +451,10 @@ impl Explorer<'_, '_> {
         }
         if outcome.is_rejection && may_reject {
             mark.rejection_outcome = u16::try_from(number).ok();
+        }
+
+        if is_payment {
+            self.settle_payment(&mut scenario, node, status);
         }
 
         let step = self.describe_step(node, outcome);

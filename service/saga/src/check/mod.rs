@@ -2,21 +2,25 @@
 //!
 //! For definitions that move money, the checker explores all execution paths (`explore.rs`). It
 //! covers every outcome of every call, calls that take effect without a response, a timeout at any
-//! point, and recovery.
+//! point, recovery, signals and deadlines, and the commands that an operator may apply.
 //!
 //! An accepted definition cannot lose money on any path. A rejected definition has a path on which
 //! it would, unless a choice depends on facts that the checker does not have.
 
+mod advice;
 mod choose;
 mod compensation;
 mod exceptions;
 mod explore;
 mod money;
+mod operators;
 mod outcome;
 mod program;
+mod refunds;
 mod request;
 mod scenario;
 mod structure;
+mod waits;
 
 use std::fmt;
 
@@ -27,6 +31,7 @@ use crate::failure::Superclasses;
 use crate::lang::{
     Fault, LoadError, Location, Machine, Path, WarningKind, load_named, parse_as_plain_definition,
 };
+pub use advice::advice;
 pub(crate) use program::moves_money;
 
 /// The source of a saga definition.
@@ -236,23 +241,7 @@ pub fn check_with(
     superclasses: &Superclasses,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut loaded = Vec::new();
-
-    for source in sources {
-        match load_named(Some(source.file), source.text) {
-            Ok(machine) => loaded.push(LoadedDefinition {
-                file: source.file.into(),
-                moves_money: program::moves_money(&machine),
-                is_started: false,
-                is_drawn: parse_as_plain_definition(source.text)
-                    .is_some_and(|(_, is_drawn)| is_drawn),
-                machine,
-            }),
-            Err(error) => findings.push(load_error_finding(&error)),
-        }
-    }
-
-    structure::link_child_definitions(&mut loaded, &mut findings);
+    let loaded = load_definitions(sources, &mut findings);
     // Paths can be explored only if all definitions loaded and none is recursive.
     let can_explore = loaded.len() == sources.len()
         && findings
@@ -262,6 +251,7 @@ pub fn check_with(
     for definition in &loaded {
         let mut definition_findings = warning_findings(definition);
         structure::check_structure(definition, &mut definition_findings);
+        refunds::check_compensation_inputs(definition, &mut definition_findings);
         request::check_service_tasks(definition, superclasses, &mut definition_findings);
         // A child definition is explored as part of its parents.
         if !definition.is_started && can_explore {
@@ -283,6 +273,28 @@ pub fn check_with(
         (left.severity, &left.place.file).cmp(&(right.severity, &right.place.file))
     });
     findings
+}
+
+/// Loads the definitions, and resolves which of them start which.
+fn load_definitions(sources: &[Source<'_>], findings: &mut Vec<Finding>) -> Vec<LoadedDefinition> {
+    let mut loaded = Vec::new();
+
+    for source in sources {
+        match load_named(Some(source.file), source.text) {
+            Ok(machine) => loaded.push(LoadedDefinition {
+                file: source.file.into(),
+                moves_money: program::moves_money(&machine),
+                is_started: false,
+                is_drawn: parse_as_plain_definition(source.text)
+                    .is_some_and(|(_, is_drawn)| is_drawn),
+                machine,
+            }),
+            Err(error) => findings.push(load_error_finding(&error)),
+        }
+    }
+
+    structure::link_child_definitions(&mut loaded, findings);
+    loaded
 }
 
 /// Returns the finding for a definition that does not load.

@@ -143,7 +143,7 @@ impl Explorer<'_, '_> {
 
     /// Reports pairs of paths whose debits and credits cannot both balance.
     pub fn report_conflicting_paths(&mut self) {
-        for (credit, sets) in std::mem::take(&mut self.debits_before_credit) {
+        for (credit, sets) in self.debits_before_credit.clone() {
             if let Some((subset, superset, index)) = find_proper_subset(&sets) {
                 let name = self.program.qualified_name(credit);
                 let subset = self.format_state_names(&subset);
@@ -156,7 +156,7 @@ impl Explorer<'_, '_> {
             }
         }
 
-        for (debits, sets) in std::mem::take(&mut self.credits_by_debits) {
+        for (debits, sets) in self.credits_by_debits.clone() {
             if let Some((subset, superset, (index, step))) = find_proper_subset(&sets) {
                 let node = subset[0];
                 let subset = self.format_state_names(&subset);

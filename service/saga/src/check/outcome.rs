@@ -80,6 +80,8 @@ pub(super) struct Outcome {
     pub result: KnownValue,
     /// Whether the participant rejected the call.
     pub is_rejection: bool,
+    /// Whether the call succeeded, but the payment that it started is pending.
+    pub is_accepted: bool,
     /// Description of the outcome, shown in the path of a finding.
     pub description: String,
 }
@@ -295,6 +297,7 @@ fn result_outcome(
         is_rejection: description == REJECTS_CALL
             || description == RETURNS_FALSE
             || description == RETURNS_FAILURE,
+        is_accepted: false,
         description: description.to_owned(),
     }
 }

@@ -1,7 +1,7 @@
 //! A saga definition with its child definitions inlined. Each state that starts a child has its own
 //! copy of the child's states.
 
-use crate::lang::{Machine, Money, State, StateId, StateKind, Task, Work};
+use crate::lang::{Machine, Money, Settlements, State, StateId, StateKind, Task, Work};
 
 /// Maximum nesting depth of child definitions. Matches the engine's default.
 const DEPTH_MAX: usize = 16;
@@ -18,6 +18,7 @@ pub(super) struct InlinedDefinition<'a> {
     pub caller: Option<Node>,
     /// Index of the copy's first state. Its other states follow contiguously.
     first: Node,
+    settlements: Settlements,
 }
 
 pub(super) struct Program<'a> {
@@ -58,6 +59,7 @@ impl<'a> Program<'a> {
             machine,
             caller,
             first,
+            settlements: Settlements::of(machine),
         });
         self.copy_by_node.resize(first + machine.states.len(), copy);
         self.child_copies.resize(first + machine.states.len(), None);
@@ -126,7 +128,28 @@ impl<'a> Program<'a> {
     }
 
     pub fn moves_money(&self) -> bool {
-        self.copies.iter().any(|copy| moves_money(copy.machine))
+        self.can_move_money(0)
+    }
+
+    /// Returns whether a copy, or one that it starts, has a debit or a credit.
+    pub fn can_move_money(&self, copy: usize) -> bool {
+        let mut children = self.nodes(copy).filter_map(|node| self.child_copies[node]);
+        moves_money(self.copies[copy].machine) || children.any(|child| self.can_move_money(child))
+    }
+
+    /// Returns the payment whose result a state learns.
+    pub fn settled_by(&self, node: Node) -> Option<Node> {
+        let copy = self.copy_of(node);
+        let payment = self.copies[copy]
+            .settlements
+            .settled_by(self.state_id(node));
+        Some(self.node(copy, payment?))
+    }
+
+    /// Returns whether a state's result is learnt by another state.
+    pub fn is_payment(&self, node: Node) -> bool {
+        let settlements = &self.copies[self.copy_of(node)].settlements;
+        settlements.is_payment(self.state_id(node))
     }
 
     /// Returns whether a fork was written as a `Parallel` state.

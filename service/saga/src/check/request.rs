@@ -20,7 +20,7 @@ pub(super) fn check_service_tasks(
     for state in &loaded.machine.states {
         let Some(task) = state
             .task()
-            .filter(|task| matches!(task.work, Work::Service(_)))
+            .filter(|task| matches!(task.work, Work::Service(_)) && task.wait().is_none())
         else {
             continue;
         };

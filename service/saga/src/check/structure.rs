@@ -113,6 +113,18 @@ pub(super) fn check_structure(definition: &LoadedDefinition, findings: &mut Vec<
         if state.money.is_some() {
             check_money_state(definition, state, findings);
         }
+        if let (Some(wait), Some(timeout_ms)) = (state.wait(), machine.timeout_ms())
+            && wait.timeout_ms >= timeout_ms
+        {
+            let message = format!(
+                "`saga_timeout_ms` ends before the deadline of `{}`",
+                state.name
+            );
+            findings.push(Finding {
+                severity: Severity::Warning,
+                ..definition.finding(Rule::Doubtful, Some(&state.name), message)
+            });
+        }
         for next in successors(state) {
             check_transition_target(definition, &format!("`{}`", state.name), next, findings);
         }
@@ -402,7 +414,7 @@ fn check_compensated_cycles(definition: &LoadedDefinition, findings: &mut Vec<Fi
     }
 }
 
-fn find_cycle(machine: &Machine, start: usize) -> Option<Vec<StateId>> {
+pub(super) fn find_cycle(machine: &Machine, start: usize) -> Option<Vec<StateId>> {
     let start = StateId(u16::try_from(start).ok()?);
     let mut predecessors = vec![None; machine.states.len()];
     let mut pending = std::collections::VecDeque::from([start]);

@@ -44,6 +44,7 @@ pub(crate) fn layout_drawing(machine: &Machine) -> SagaDrawing {
 fn shape_name(shape: Shape) -> &'static str {
     match shape {
         Shape::Task => "task",
+        Shape::Wait => "wait",
         Shape::Machine => "machine",
         Shape::Choice => "choice",
         Shape::Trigger => "compensation",

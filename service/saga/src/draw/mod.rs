@@ -25,6 +25,7 @@ pub use terminal::text;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     Task,
+    Wait,
     Machine,
     Choice,
     Trigger,
@@ -207,6 +208,11 @@ fn transitions_of(machine: &Machine, id: StateId, definition: &Value) -> Vec<(St
     }
 
     transitions.extend(state.next.map(|target| (String::new(), target)));
+    if let Some(wait) = state.wait() {
+        transitions.push(("timeout".to_owned(), wait.on_timeout));
+        return transitions;
+    }
+
     for catch in state.task().into_iter().flat_map(|task| &task.catch) {
         let short = |class: &std::sync::Arc<str>| class.rsplit('.').next().unwrap_or("").to_owned();
         let classes: Vec<String> = catch.exceptions.iter().map(short).collect();
@@ -230,6 +236,7 @@ fn build_row(
     let shape = match &state.kind {
         StateKind::Task(task) => match task.work {
             Work::SubMachine(_) | Work::CompensateSubMachine => Shape::Machine,
+            _ if task.wait().is_some() => Shape::Wait,
             _ => Shape::Task,
         },
         StateKind::Choice(_) => Shape::Choice,
@@ -299,6 +306,11 @@ fn describe_state(state: &State) -> String {
 }
 
 fn describe_task(task: &Task) -> Vec<String> {
+    if let Some(wait) = task.wait() {
+        let seconds = wait.timeout_ms as f64 / 1_000.0;
+        return vec![format!("signal {}, {seconds} s", wait.signal)];
+    }
+
     let mut parts = vec![match &task.work {
         Work::Service(service) => format!("{}.{}", service.name, service.method),
         Work::Script(script) => script.language.clone(),

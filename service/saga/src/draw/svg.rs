@@ -98,12 +98,12 @@ fn write_state_box(out: &mut String, row: &Row, top: usize) {
         (_, Some(Money::Credit)) => "#d3ecd3",
         (Shape::Succeed, _) => "#e6f4e6",
         (Shape::Fail | Shape::Trigger, _) => "#f8dcdc",
-        (Shape::Choice | Shape::Fork, _) => "#e8e8f6",
+        (Shape::Choice | Shape::Fork | Shape::Wait, _) => "#e8e8f6",
         _ => "#f2f2f2",
     };
     let radius = match row.shape {
         Shape::Succeed | Shape::Fail => BOX_HEIGHT / 2,
-        Shape::Task | Shape::Machine => 4,
+        Shape::Task | Shape::Wait | Shape::Machine => 4,
         Shape::Choice | Shape::Trigger | Shape::Fork => 14,
     };
 

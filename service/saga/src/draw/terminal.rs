@@ -97,6 +97,7 @@ fn draw_lanes(
 fn push_row_lines(lines: &mut Vec<Line>, row: &Row) {
     let (open, close) = match row.shape {
         Shape::Task => ("[", "]"),
+        Shape::Wait => ("~", "~"),
         Shape::Machine => ("[[", "]]"),
         Shape::Choice => ("<", ">"),
         Shape::Trigger => ("{", "}"),

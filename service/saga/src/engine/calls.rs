@@ -123,7 +123,7 @@ impl Step<'_> {
         true
     }
 
-    /// Handles an expired timer of a pending call: sends a retry, or times the call out.
+    /// Handles an expired timer of a pending call: sends a retry, or times the call or wait out.
     pub fn on_call_timer(&mut self, number: u32) {
         let Some(pending) = self
             .saga
@@ -134,6 +134,7 @@ impl Step<'_> {
         match pending.waits {
             WaitState::Pause(_) => self.send_attempt(pending),
             WaitState::Answer(_) => self.handle_exception(pending, Exception::no_answer()),
+            WaitState::Signal(_) => self.pass_deadline(&pending),
             WaitState::Child => self.saga.pending.push(pending),
         }
     }
@@ -257,7 +258,8 @@ impl Step<'_> {
                 task.is_none_or(|task| task.is_for_update || task.is_for_compensation);
             record.status = decide::status_from_exception(changes_data, &exception);
             record.ended_ms = Some(self.shared.date_ms());
-            record.exception = Some(exception.into());
+            let is_call = !matches!(pending.waits, WaitState::Signal(_));
+            record.exception = is_call.then(|| exception.into());
         }
 
         self.saga.pending = kept;

@@ -13,6 +13,7 @@ use super::saga::{Operation, Saga, approximate_json_size};
 use super::sagas::{RegisteredDefinition, Sagas};
 use super::settle::TaskResult;
 use super::slots::Slots;
+use super::start::Origin;
 use super::status::Status;
 use super::step::{Flow, QueuedWork};
 
@@ -41,6 +42,7 @@ impl Sagas {
                 } => self.compensate_child(parent, record, child, params),
                 QueuedWork::Abandon(key) => self.abandon_saga(key),
                 QueuedWork::Stopped(key) => self.handle_stopped_saga(key),
+                QueuedWork::Waits(key) => self.handle_waiting_saga(key),
             }
         }
     }
@@ -91,15 +93,11 @@ impl Sagas {
                 Err(Refused::TooMuch("nesting depth of child sagas", depth_max))
             }
             Some(machine) => self.check_params_size(params.iter()).and_then(|()| {
-                self.create_saga(
-                    id,
-                    machine,
-                    tenant,
-                    business_key,
-                    Some((parent, record)),
+                let origin = Origin::Parent {
+                    parent: (parent, record),
                     depth,
-                    params.into(),
-                )
+                };
+                self.create_saga(id, machine, tenant, business_key, origin, params.into())
             }),
         };
 
@@ -291,7 +289,7 @@ pub(super) fn children_past_pivot(
         .iter()
         .filter(|record| record.compensates.is_none())
         .filter_map(|record| record.child)
-        .filter_map(|key| slots.get(key))
+        .filter_map(|key| slots.get(key)?.active())
         .any(|child| {
             // A compensated child's credit no longer counts.
             child.compensation != Some(Status::Succeeded)

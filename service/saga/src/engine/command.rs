@@ -64,7 +64,8 @@ pub enum Command {
         machine: Arc<str>,
         /// Tenant that owns the saga.
         tenant: Arc<str>,
-        /// Key chosen by the application. It must be unique among the tenant's live sagas.
+        /// Key chosen by the application. It must be unique among the tenant's live and
+        /// remembered sagas.
         business_key: Option<String>,
         /// Initial variables.
         #[serde(with = "vars::as_object")]

@@ -102,15 +102,17 @@ impl Step<'_> {
     /// Returns whether a record may have taken effect and is not yet compensated. This includes
     /// unknown outcomes.
     fn needs_compensation(&self, record: &Record) -> bool {
-        let work = self
-            .machine
-            .state(record.state)
-            .task()
-            .map(|task| &task.work);
+        let task = self.machine.state(record.state).task();
+        let work = task.map(|task| &task.work);
+        // The compensation of a credit blocks an earlier attempt whose outcome is unknown.
+        let can_block_credit = self.shared.pays_once()
+            && record.is_doubtful_credit(self.machine)
+            && task.is_some_and(|task| task.compensate.is_some());
+
         !record.is_ignored
             && record.compensates.is_none()
             && matches!(work, Some(Work::Service(_) | Work::SubMachine(_)))
-            && record.status != Status::Failed
+            && (record.status != Status::Failed || can_block_credit)
             && self.saga.compensation_of(record) != Some(Status::Succeeded)
     }
 

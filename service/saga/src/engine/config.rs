@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 /// Limits and defaults of the engine. All replicas must use the same values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
-    /// Maximum number of live sagas, including child sagas.
+    /// Maximum number of live sagas, including child sagas. Root sagas that only wait for signals
+    /// count towards a limit that is five times as high.
     pub sagas_max: usize,
     /// Maximum number of state executions in one saga, including repeated ones.
     pub records_max: usize,
@@ -22,8 +23,8 @@ pub struct Config {
     pub machines_max: usize,
     /// Maximum number of states that a saga executes without waiting.
     pub steps_max: u32,
-    /// Saga timeout, in milliseconds. After it, the saga is recovered by its definition's strategy
-    /// (`AbstractStateMachineConfig.java`: 30 minutes).
+    /// Saga timeout, in milliseconds. It applies unless the definition sets one. After it, the saga
+    /// is recovered by its definition's strategy (`AbstractStateMachineConfig.java`: 30 minutes).
     pub transaction_timeout_ms: u64,
     /// Call timeout, in milliseconds. After it, the call's outcome is unknown
     /// (`AbstractStateMachineConfig.java`: 5 minutes).

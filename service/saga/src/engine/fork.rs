@@ -109,24 +109,20 @@ impl Step<'_> {
         let is_done = self
             .latest_records(last.state)
             .values()
-            .all(|record| matches!(record.status, Status::Succeeded | Status::Skipped));
+            .all(|record| record.is_complete());
         if resume_state == last.state && is_done {
-            return self.machine.state(resume_state).next.unwrap_or(fork.join);
+            let next = self.machine.state(resume_state).next_after(last.status);
+            return next.unwrap_or(fork.join);
         }
         resume_state
     }
 
     /// Resumes a saga that stopped inside a fork. It restarts the outermost fork, and each branch
     /// resumes where it stopped.
-    pub fn resume_fork(&mut self, fork: StateId, skip: bool) -> Flow {
-        let mut outermost = fork;
-        while let Some(outer) = self.machine.fork_of(outermost) {
-            outermost = outer;
-        }
-
+    pub fn resume_fork(&mut self, outermost: StateId, skip: bool) -> Flow {
         if let (true, StateKind::Fork(fork)) = (skip, &self.machine.state(outermost).kind) {
             for record in &mut self.saga.records {
-                let is_open = !matches!(record.status, Status::Succeeded | Status::Skipped);
+                let is_open = !record.is_complete();
                 let is_in_fork = fork
                     .states
                     .iter()

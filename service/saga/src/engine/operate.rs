@@ -42,7 +42,7 @@ impl Step<'_> {
         let mut last = self.last_forward_record(child_compensation)?;
         let machine = self.machine;
         let state = self.saga.records[last as usize].state;
-        if let Some(fork) = machine.fork_of(state) {
+        if let Some(fork) = machine.outermost_fork_of(state) {
             self.start_new_run(params, Operation::Forward);
             self.saga.status = Status::Running;
             return Ok(self.resume_fork(fork, skip));
@@ -67,8 +67,11 @@ impl Step<'_> {
 
         let record = &mut self.saga.records[last as usize];
         let last_status = record.status;
-        let next = machine.state(state).next;
-        let continues_after = skip || matches!(last_status, Status::Succeeded | Status::Skipped);
+        let continues_after = skip || record.is_complete();
+        let next = machine.state(state).next_after(match last_status {
+            Status::Succeeded => Status::Succeeded,
+            _ => Status::Skipped,
+        });
         if continues_after && next.is_none() && !skip {
             // The last state is complete and has no successor, so leave the saga unchanged.
             return Ok(Flow::Wait);
@@ -117,6 +120,7 @@ impl Step<'_> {
         };
         saga.is_running = true;
         saga.thrown = false;
+        saga.is_forgotten = false;
         saga.ended_ms = None;
         saga.leaves_ms = None;
     }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::command::{Effect, Ended, Refused, Reply, SagaKey};
+use super::remembered::{FinalOutcome, RememberStatus};
+use super::request::RequestError;
 use super::saga::Saga;
 use super::sagas::Sagas;
 
@@ -72,6 +74,10 @@ impl Sagas {
             return;
         };
 
+        if self.shared.pays_once() {
+            self.remembered.insert(&saga, self.shared.now_ms);
+        }
+
         let mut children = Vec::new();
         let mut pending = children_of(&saga);
         while let Some(key) = pending.pop() {
@@ -87,26 +93,28 @@ impl Sagas {
     }
 
     /// Restores an archived saga and its descendants.
-    pub(super) fn restore_archived(&mut self, ended: Ended) -> Result<Reply, Refused> {
+    pub(super) fn restore_archived(&mut self, ended: Ended) -> Result<Reply, RequestError> {
         let Ended { saga, children } = ended;
         let id = saga.id.to_string();
-        let count = 1 + children.len();
-        let sagas_max = self.shared.config.sagas_max;
-        if self.len() + count > sagas_max {
-            return Err(Refused::TooMuch("live sagas", sagas_max));
+        self.check_capacity(1 + children.len())?;
+
+        // A node's archive may have missed the saga's later changes.
+        let outcome = self.final_outcome(&id);
+        if outcome.is_some_and(|outcome| outcome != FinalOutcome::of(&saga)) {
+            return Err(RequestError::OutdatedRecord(id));
         }
 
         // Validate everything before the first change. Only sagas that have ended can be restored.
         let mut sagas: Vec<Saga> = std::iter::once(*saga).chain(children).collect();
         for saga in &sagas {
             if self.by_id.contains_key(&saga.id) {
-                return Err(Refused::SagaExists(saga.id.to_string()));
+                return Err(Refused::SagaExists(saga.id.to_string()).into());
             }
             if saga.is_running
                 || !saga.pending.is_empty()
                 || self.validate_references(saga).is_err()
             {
-                return Err(Refused::NotAnEnd(id));
+                return Err(Refused::NotAnEnd(id).into());
             }
         }
 
@@ -116,7 +124,7 @@ impl Sagas {
             .as_ref()
             .filter(|key| self.by_business_key.contains_key(key))
         {
-            return Err(Refused::BusinessKeyInUse(key.1.to_string()));
+            return Err(Refused::BusinessKeyInUse(key.1.to_string()).into());
         }
 
         // The sagas get new slots, so the keys by which they refer to each other are translated.
@@ -140,6 +148,7 @@ impl Sagas {
             saga.armed_ms = None;
             saga.leaves_ms = None;
             self.by_id.insert(Arc::clone(&saga.id), saga.key);
+            self.machines[saga.machine.0 as usize].live_count += 1;
             self.slots.put(Box::new(saga));
         }
 
@@ -157,9 +166,22 @@ impl Sagas {
         Ok(Reply::Started(root))
     }
 
+    /// Returns the outcome of a saga that has left the engine and is still remembered.
+    pub(crate) fn final_outcome(&self, id: &str) -> Option<FinalOutcome> {
+        let entry = self.remembered.by_id(id, self.shared.now_ms)?;
+        (!self.by_id.contains_key(id)).then(|| entry.outcome())
+    }
+
+    /// Returns the limits on remembered sagas, and whether their number shortens the period.
+    #[must_use]
+    pub fn remember_status(&self) -> RememberStatus {
+        self.remembered.status(self.shared.now_ms)
+    }
+
     fn remove_saga(&mut self, key: SagaKey) -> Option<Box<Saga>> {
         let mut saga = self.slots.remove(key)?;
         self.by_id.remove(&saga.id);
+        self.machines[saga.machine.0 as usize].live_count -= 1;
         if let (Some(business_key), None) = (&saga.business_key, saga.parent) {
             let tenant = Arc::clone(&saga.tenant);
             self.by_business_key

@@ -8,9 +8,10 @@ use smallvec::SmallVec;
 
 use super::command::{Args, MachineId, SagaKey};
 use super::exception::Exception;
+use super::signals::Mailbox;
 use super::status::Status;
 use crate::expr::Vars;
-use crate::lang::{Machine, StateId};
+use crate::lang::{Machine, Money, StateId};
 
 /// Returns whether a field has its default value. Such fields are omitted from snapshots and
 /// archives.
@@ -80,6 +81,14 @@ pub struct Saga {
     pub(super) run: Run,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) pending: SmallVec<[PendingCall; 1]>,
+    /// Hash of the start request. It is 0 in a child saga, and if an earlier release started it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) input_hash: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) mailbox: Option<Box<Mailbox>>,
+    /// Whether an operator has closed the saga before it had finished.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_forgotten: bool,
 }
 
 /// Scheduled automatic recovery of an unsuccessful saga.
@@ -157,9 +166,26 @@ impl Record {
     pub(super) fn element_index(&self) -> Option<u32> {
         self.element.as_ref().map(|(index, _)| *index)
     }
+
+    /// Returns whether the saga continues after this record instead of repeating its state.
+    pub(super) fn is_complete(&self) -> bool {
+        matches!(self.status, Status::Succeeded | Status::Skipped)
+    }
+
+    /// Returns whether this is a credit of which an earlier attempt may have been paid.
+    pub(super) fn is_doubtful_credit(&self, machine: &Machine) -> bool {
+        self.is_doubtful && machine.state(self.state).money == Some(Money::Credit)
+    }
 }
 
 impl Saga {
+    /// Returns whether the saga has stopped with a definite outcome.
+    pub(super) fn is_finished(&self) -> bool {
+        let is_definite =
+            self.status != Status::Unknown || self.compensation == Some(Status::Succeeded);
+        !self.is_running && self.recovery.is_none() && is_definite
+    }
+
     /// Returns the status of a record's latest compensation.
     #[must_use]
     pub fn compensation_of(&self, record: &Record) -> Option<Status> {
@@ -220,7 +246,7 @@ impl Saga {
         })
     }
 
-    /// Returns the number of pending calls, including delayed retries and child sagas.
+    /// Returns the number of pending calls, including delayed retries, child sagas and signals.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.pending.len()
@@ -234,7 +260,7 @@ impl Saga {
                 failures: pending.retries.iter().sum(),
                 due_ms: match pending.waits {
                     WaitState::Pause(due_ms) => Some(due_ms),
-                    WaitState::Answer(_) | WaitState::Child => None,
+                    WaitState::Answer(_) | WaitState::Child | WaitState::Signal(_) => None,
                 },
                 thrown: pending.thrown.as_deref()?,
             })
@@ -352,7 +378,7 @@ pub(super) struct LoopMember {
     pub route: Option<StateId>,
 }
 
-/// A call, delayed retry or child saga that a saga is waiting for.
+/// A call, delayed retry, child saga or signal that a saga is waiting for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct PendingCall {
     pub record: u32,
@@ -385,6 +411,17 @@ pub(super) enum WaitState {
     Pause(u64),
     /// Waits for the child saga of the record.
     Child,
+    /// Waits for a signal until the given deadline.
+    Signal(u64),
+}
+
+impl WaitState {
+    pub fn due_ms(self) -> Option<u64> {
+        match self {
+            Self::Answer(at_ms) | Self::Pause(at_ms) | Self::Signal(at_ms) => Some(at_ms),
+            Self::Child => None,
+        }
+    }
 }
 
 /// Maximum nesting depth of a value. Values are cloned, compared and serialized recursively, and a

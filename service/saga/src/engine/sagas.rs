@@ -1,4 +1,4 @@
-//! The engine's top-level state, and the entry point for commands.
+//! The engine's top-level state, and read access to it.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -9,15 +9,17 @@ use foldhash::quality::RandomState;
 
 use super::calls::build_pending_call;
 use super::child_sagas::children_past_pivot;
-use super::command::{Call, CallId, Command, Effect, MachineId, Outcome, Refused, Reply, SagaKey};
+use super::command::{Call, MachineId, SagaKey};
 use super::config::Config;
 use super::operate;
+use super::parked::SagaRef;
+use super::remembered::Remembered;
 use super::saga::{Record, Saga};
 use super::slots::Slots;
-use super::step::{EngineContext, Flow, Step};
+use super::step::{EngineContext, Step};
 use super::timers::Timers;
-use crate::expr;
-use crate::lang::{self, Machine, Recover};
+use crate::lang::{self, Machine, Recover, Settlements};
+use crate::version;
 
 /// The saga engine: all live sagas and their definitions.
 #[derive(Debug)]
@@ -30,8 +32,7 @@ pub struct Sagas {
     /// Index by saga ID. It is never iterated, so its random order does not affect determinism.
     pub(super) by_id: HashMap<Arc<str>, SagaKey, RandomState>,
     pub(super) by_business_key: BTreeMap<(Arc<str>, Arc<str>), SagaKey>,
-    /// Feature version of the log, which determines how definitions are interpreted.
-    pub(super) version: u32,
+    pub(super) remembered: Remembered,
     /// Number of saga logs in the cluster. Set only in the first log.
     pub(super) logs: Option<u32>,
 }
@@ -40,6 +41,9 @@ pub struct Sagas {
 pub(super) struct RegisteredDefinition {
     pub tenant: Arc<str>,
     pub machine: Arc<Machine>,
+    pub settlements: Settlements,
+    /// Number of live sagas that execute this definition.
+    pub live_count: usize,
 }
 
 impl Sagas {
@@ -52,6 +56,7 @@ impl Sagas {
                 now_ms: 0,
                 wall_offset_ms: 0,
                 epoch: 0,
+                version: version::NEWEST,
                 effects: Vec::new(),
                 timers: Timers::default(),
                 work: VecDeque::new(),
@@ -61,33 +66,9 @@ impl Sagas {
             slots: Slots::default(),
             by_id: HashMap::default(),
             by_business_key: BTreeMap::new(),
-            version: expr::VERSION,
+            remembered: Remembered::default(),
             logs: None,
         }
-    }
-
-    /// Applies a command at time `now_ms` and appends the resulting effects to `effects`. The
-    /// engine's time never moves backward.
-    ///
-    /// # Errors
-    ///
-    /// Returns the reason if the command is rejected. A rejected command has no effect.
-    pub fn apply(
-        &mut self,
-        now_ms: u64,
-        command: Command,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Reply, Refused> {
-        self.shared.now_ms = self.shared.now_ms.max(now_ms);
-
-        std::mem::swap(&mut self.shared.effects, effects);
-        let reply = self.execute_command(command);
-        if !self.shared.work.is_empty() {
-            self.process_queued_work();
-        }
-        std::mem::swap(&mut self.shared.effects, effects);
-
-        reply
     }
 
     /// Sets the leader epoch of subsequent commands. Each new leader resends the calls that have no
@@ -113,10 +94,10 @@ impl Sagas {
     ///
     /// All definitions are parsed again, and running sagas continue with the new interpretation.
     pub fn in_version(&mut self, version: u32) {
-        if self.version == version {
+        if self.shared.version == version {
             return;
         }
-        self.version = version;
+        self.shared.version = version;
         for defined in &mut self.machines {
             // A newer version accepts every definition that an older one accepts.
             if let Ok(machine) = lang::load_at_version(version, None, &defined.machine.text) {
@@ -128,123 +109,33 @@ impl Sagas {
     /// Returns the log's current feature version.
     #[must_use]
     pub fn version(&self) -> u32 {
-        self.version
-    }
-
-    /// Executes one command. Work that it queues for parent or child sagas is not processed here.
-    fn execute_command(&mut self, command: Command) -> Result<Reply, Refused> {
-        match command {
-            Command::Define { tenant, text } => {
-                self.register_definition(&tenant, &text).map(Reply::Defined)
-            }
-            Command::DefineIf {
-                tenant,
-                name,
-                replaces,
-                text,
-            } => {
-                let latest = self.latest_machine(&tenant, &name);
-                if latest.map(|machine| &*machine.text) != replaces.as_deref() {
-                    return Err(Refused::MachineChanged(name));
-                }
-                self.register_definition(&tenant, &text).map(Reply::Defined)
-            }
-            Command::Start {
-                id,
-                machine,
-                tenant,
-                business_key,
-                params,
-            } => self.start_saga(id, &machine, &tenant, business_key, params),
-            Command::Returned { call, outcome } => Ok(self.apply_call_outcome(call, outcome)),
-            Command::Tick => {
-                self.tick();
-                Ok(Reply::Done)
-            }
-            Command::Forward { saga, params, skip } => {
-                let key = self.root_saga_key(&saga)?;
-                self.check_params_size(params.iter())?;
-                self.apply_manual_operation(key, |step, child| {
-                    step.resume_forward(params, skip, child)
-                })
-            }
-            Command::Compensate { saga, params } => {
-                let key = self.root_saga_key(&saga)?;
-                self.check_params_size(params.iter())?;
-                self.apply_manual_operation(key, |step, _| step.compensate(params))
-            }
-            Command::Spread { logs } => self.record_log_count(logs),
-            Command::Reload(ended) => self.restore_archived(*ended),
-            Command::Forget { saga } => {
-                let key = self.root_saga_key(&saga)?;
-
-                if self
-                    .saga(key)
-                    .is_some_and(|saga| saga.is_running || saga.waiting() > 0)
-                {
-                    return Err(Refused::Running(saga));
-                }
-
-                self.with_step(key, |step| step.cancel_recovery());
-                self.retire_saga(key);
-                Ok(Reply::Done)
-            }
-        }
-    }
-
-    fn record_log_count(&mut self, logs: u32) -> Result<Reply, Refused> {
-        // A log that is in use but has no recorded count was the only log.
-        let is_used = !self.machines.is_empty() || !self.is_empty();
-        let recorded = self.logs.or(is_used.then_some(1)).unwrap_or(logs);
-        self.logs = Some(recorded);
-        if recorded == logs {
-            Ok(Reply::Done)
-        } else {
-            Err(Refused::Spread(recorded))
-        }
-    }
-
-    fn apply_call_outcome(&mut self, call: CallId, outcome: Outcome) -> Reply {
-        match self.with_step(call.saga, |step| {
-            step.apply_call_outcome(call.number, outcome)
-        }) {
-            Some(true) => Reply::Done,
-            _ => Reply::Late,
-        }
-    }
-
-    /// Applies a manual operation to a saga. If the saga runs again, its scheduled recovery is
-    /// canceled.
-    fn apply_manual_operation(
-        &mut self,
-        key: SagaKey,
-        operation: impl FnOnce(&mut Step<'_>, operate::ChildCompensation<'_>) -> Result<Flow, Refused>,
-    ) -> Result<Reply, Refused> {
-        let result = self.with_step_and_children(key, false, |step, child| {
-            let flow = operation(step, child)?;
-            if step.saga.is_running {
-                step.cancel_recovery();
-            }
-            step.run_until_blocked(flow);
-            Ok(())
-        });
-        result.unwrap_or(Ok(())).map(|()| Reply::Done)
-    }
-
-    fn root_saga_key(&self, id: &str) -> Result<SagaKey, Refused> {
-        let key = self.by_id.get(id).copied();
-        let key = key.ok_or_else(|| Refused::NoSuchSaga(id.into()))?;
-        match self.saga(key).and_then(|saga| saga.parent) {
-            Some((parent, _)) => {
-                let parent = self.saga(parent).map(|parent| parent.id.to_string());
-                Err(Refused::NotARoot(id.into(), parent.unwrap_or_default()))
-            }
-            None => Ok(key),
-        }
+        self.shared.version
     }
 
     pub(super) fn saga(&self, key: SagaKey) -> Option<&Saga> {
-        self.slots.get(key)
+        self.slots.get(key).map(SagaRef::retain)
+    }
+
+    pub(super) fn definition_of(&self, saga: &Saga) -> &Machine {
+        &self.machines[saga.machine.0 as usize].machine
+    }
+
+    /// Returns the live saga with this ID, without unpacking it.
+    pub(crate) fn find(&self, id: &str) -> Option<SagaRef<'_>> {
+        self.slots.get(*self.by_id.get(id)?)
+    }
+
+    /// Like [`Sagas::in_slots`], without unpacking the sagas.
+    pub(crate) fn refs_in_slots(
+        &self,
+        slots: Range<usize>,
+    ) -> Option<impl Iterator<Item = SagaRef<'_>>> {
+        self.slots.iter_range(slots)
+    }
+
+    /// Iterates over the sagas that are not parked.
+    fn active(&self) -> impl Iterator<Item = &Saga> {
+        self.slots.iter().filter_map(|(_, saga)| saga?.active())
     }
 
     pub(super) fn saga_mut(&mut self, key: SagaKey) -> Option<&mut Saga> {
@@ -269,14 +160,19 @@ impl Sagas {
 
         let slots = &self.slots;
         let machines = &self.machines;
-        let machine = &machines[saga.machine.0 as usize].machine;
+        let RegisteredDefinition {
+            machine,
+            settlements,
+            ..
+        } = &machines[saga.machine.0 as usize];
         let is_child_past_pivot =
             machine.recover == Some(Recover::Pivot) && children_past_pivot(slots, machines, &saga);
-        let child = |record: &Record| slots.get(record.child?)?.compensation;
+        let child = |record: &Record| slots.get(record.child?)?.active()?.compensation;
 
         let mut step = Step {
             saga: &mut saga,
             machine,
+            settlements,
             shared: &mut self.shared,
             is_automatic,
             is_child_past_pivot,
@@ -319,20 +215,23 @@ impl Sagas {
         self.saga(key)
     }
 
-    /// Iterates over all live sagas.
+    /// Iterates over all live sagas. Those that wait for a signal are stored compressed, and need
+    /// their full memory from this call until they next change.
     pub fn iter(&self) -> impl Iterator<Item = &Saga> {
-        self.slots.iter()
+        self.slots
+            .iter()
+            .filter_map(|(_, saga)| Some(saga?.retain()))
     }
 
     /// Iterates over the sagas in a range of slots. Returns `None` beyond the last slot.
     #[must_use]
     pub fn in_slots(&self, slots: Range<usize>) -> Option<impl Iterator<Item = &Saga>> {
-        self.slots.iter_range(slots)
+        Some(self.slots.iter_range(slots)?.map(SagaRef::retain))
     }
 
     /// Iterates over the unsuccessful sagas that are scheduled for automatic recovery.
     pub fn recovering(&self) -> impl Iterator<Item = &Saga> {
-        self.iter().filter(|saga| saga.recovery.is_some())
+        self.active().filter(|saga| saga.recovery.is_some())
     }
 
     /// Returns the saga definition with this ID.
@@ -376,20 +275,31 @@ impl Sagas {
         versions
     }
 
+    /// Returns the definitions that live sagas execute although a newer one has replaced them.
+    pub(crate) fn replaced_machines_in_use(&self) -> Vec<(Arc<str>, Arc<Machine>)> {
+        let in_use = (0..).zip(&self.machines).filter(|(id, defined)| {
+            defined.live_count > 0
+                && self.find_machine(&defined.tenant, &defined.machine.name) != Some(MachineId(*id))
+        });
+        in_use
+            .map(|(_, defined)| (defined.tenant.clone(), defined.machine.clone()))
+            .collect()
+    }
+
     /// Iterates over the calls that have no outcome yet.
     pub fn outstanding(&self) -> impl Iterator<Item = Call> {
-        self.iter().flat_map(|saga| self.calls_of(saga, u64::MAX))
+        self.active().flat_map(|saga| self.calls_of(saga, u64::MAX))
     }
 
     /// Returns the outstanding calls from before `epoch` in a range of slots, which the new leader
     /// must resend. Returns `None` beyond the last slot.
     pub fn left_over(&self, epoch: u64, slots: Range<usize>) -> Option<Vec<Call>> {
-        let sagas = self.slots.iter_range(slots)?;
+        let sagas = self.slots.iter_range(slots)?.filter_map(SagaRef::active);
         Some(sagas.flat_map(|saga| self.calls_of(saga, epoch)).collect())
     }
 
     fn calls_of(&self, saga: &Saga, before_epoch: u64) -> impl Iterator<Item = Call> {
-        let machine = &self.machines[saga.machine.0 as usize].machine;
+        let machine = self.definition_of(saga);
         let calls = saga
             .pending
             .iter()
@@ -399,7 +309,7 @@ impl Sagas {
         })
     }
 
-    /// Returns the time at which the next [`Command::Tick`] is due. The time may be early, because
+    /// Returns the time at which the next [`super::Command::Tick`] is due. The time may be early, because
     /// timers are not canceled when their work completes.
     #[must_use]
     pub fn due_ms(&self) -> Option<u64> {

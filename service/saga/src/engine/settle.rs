@@ -48,12 +48,13 @@ impl Step<'_> {
         let mut exception = result.exception;
         let is_doubtful =
             result.may_have_executed || self.saga.records[number as usize].is_doubtful;
-        let decision = self.decide_status(
-            task,
-            result.output.as_deref(),
-            exception.as_deref(),
-            result.status,
-        );
+        let decision = if exception.is_none() && self.settlements.settled_by(id).is_some() {
+            // The rules of a settling state give the status of its payment, not its own.
+            Ok(Status::Succeeded)
+        } else {
+            let output = result.output.as_deref();
+            self.decide_status(task, output, exception.as_deref(), result.status)
+        };
         let (status, status_error) = match decision {
             // This attempt reached no participant, but an earlier one may have been executed. Seata
             // ignores the earlier attempt.
@@ -74,6 +75,7 @@ impl Step<'_> {
         record.exception = exception.clone();
         record.output = result.output;
         self.saga.run.last = Some(number);
+        self.track_payment(number, task);
 
         // A status that cannot be decided is an error of the engine, which no `Catch` rule handles.
         if let Some(status_error) = status_error {

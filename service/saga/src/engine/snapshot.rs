@@ -1,12 +1,14 @@
 //! Snapshots of the engine's state.
 
 use std::collections::BTreeSet;
+use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::command::{MachineId, SagaKey};
 use super::config::Config;
+use super::remembered::{Remembered, Table};
 use super::saga::Saga;
 use super::sagas::Sagas;
 use super::slots::{Slot, Slots, View};
@@ -29,6 +31,16 @@ pub struct Snapshot<S = Vec<Slot>> {
     /// Feature version of the log. Omitted for version 1.
     #[serde(default = "first_version", skip_serializing_if = "is_first_version")]
     version: u32,
+    #[serde(default, skip_serializing_if = "is_unused")]
+    remembered: Table,
+}
+
+/// Size up to which the JSON of a snapshot is read into memory. Parsing from a reader needs less
+/// memory, but takes three times as long.
+const BUFFERED_JSON_BYTES_MAX: u64 = 256 << 20;
+
+fn is_unused(table: &Table) -> bool {
+    *table == Table::default()
 }
 
 fn is_zero(offset_ms: &i64) -> bool {
@@ -66,11 +78,24 @@ pub enum RestoreError {
     Broken(&'static str),
 }
 
+impl<S: Serialize> Snapshot<S> {
+    /// Writes one line of JSON, followed by the remembered sagas in binary form.
+    pub(crate) fn write(mut self, out: &mut dyn Write) -> io::Result<()> {
+        let entries = self.remembered.detach_entries();
+        serde_json::to_writer(&mut *out, &self)?;
+        // An older release reads only snapshots that end with their JSON.
+        if !entries.is_empty() {
+            out.write_all(b"\n")?;
+        }
+        entries.write(out)
+    }
+}
+
 impl Sagas {
     /// Returns a snapshot of the whole state.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        self.with_slots(self.slots.all().to_vec())
+        self.with_slots(self.slots.to_vec())
     }
 
     /// Freezes the current sagas in constant time. [`Sagas::frozen`] reads them in chunks while the
@@ -82,6 +107,15 @@ impl Sagas {
     /// Returns the next `count` slots as they were when frozen, or an empty list at the end.
     /// Returns `None` if the sagas were frozen again or replaced since.
     pub fn frozen(&mut self, view: &View, count: usize) -> Option<Vec<Slot>> {
+        self.frozen_lazily(view, count).map(Iterator::collect)
+    }
+
+    /// Like [`Sagas::frozen`], but leaves the unpacking of parked sagas to the iterator.
+    pub(crate) fn frozen_lazily(
+        &mut self,
+        view: &View,
+        count: usize,
+    ) -> Option<impl ExactSizeIterator<Item = Slot> + use<>> {
         self.slots.next_frozen_slots(view, count)
     }
 
@@ -103,7 +137,8 @@ impl Sagas {
             slots,
             free: self.slots.free_slots().to_vec(),
             logs: self.logs,
-            version: self.version,
+            version: self.shared.version,
+            remembered: self.remembered.table().clone(),
         }
     }
 
@@ -113,11 +148,48 @@ impl Sagas {
     ///
     /// Returns an error if a definition no longer loads or has changed, or if the snapshot is
     /// inconsistent.
-    pub fn restore(snapshot: Snapshot) -> Result<Self, RestoreError> {
+    pub fn restore(mut snapshot: Snapshot) -> Result<Self, RestoreError> {
+        let mut slots = Slots::default();
+        for slot in std::mem::take(&mut snapshot.slots) {
+            slots.append_restored(slot);
+        }
+        Self::restore_with_slots(snapshot, slots)
+    }
+
+    /// Restores an engine from the output of [`Snapshot::write`].
+    pub(crate) fn read_snapshot(input: &mut dyn Read) -> io::Result<Self> {
+        let mut input = BufReader::new(input);
+        let mut json = Vec::new();
+        let mut start = input.by_ref().take(BUFFERED_JSON_BYTES_MAX);
+        start.read_until(b'\n', &mut json)?;
+
+        let mut snapshot: Snapshot<Slots> = if start.limit() > 0 || json.ends_with(b"\n") {
+            serde_json::from_slice(&json)?
+        } else {
+            let whole = json.as_slice().chain(&mut input);
+            let snapshot =
+                Snapshot::deserialize(&mut serde_json::Deserializer::from_reader(whole))?;
+            input.skip_until(b'\n')?;
+            snapshot
+        };
+        drop(json);
+
+        snapshot.remembered.read_entries(&mut input)?;
+        let slots = std::mem::take(&mut snapshot.slots);
+        Self::restore_with_slots(snapshot, slots)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+
+    fn restore_with_slots<S>(
+        snapshot: Snapshot<S>,
+        mut slots: Slots,
+    ) -> Result<Self, RestoreError> {
         let mut sagas = Self::new(snapshot.config);
         sagas.shared.now_ms = snapshot.now_ms;
         sagas.shared.wall_offset_ms = snapshot.wall_offset_ms;
-        sagas.version = snapshot.version;
+        sagas.shared.version = snapshot.version;
+        sagas.remembered = Remembered::restore(snapshot.remembered)
+            .ok_or(RestoreError::Broken("the remembered sagas are incomplete"))?;
 
         // The snapshot has only the text of each definition, which is loaded again.
         for (id, definition) in (0_u32..).zip(snapshot.machines) {
@@ -132,17 +204,19 @@ impl Sagas {
 
         // Validate the sagas, and rebuild the indexes and timers.
         let mut empty_slots = BTreeSet::new();
-        for (slot, (generation, saga)) in (0_u32..).zip(&snapshot.slots) {
+        for (slot, (generation, saga)) in (0_u32..).zip(slots.iter()) {
             if let Some(saga) = saga {
-                let generation = *generation;
+                let saga = saga.read();
                 if saga.key != (SagaKey { slot, generation }) {
                     return Err(RestoreError::Broken("a saga's key does not match its slot"));
                 }
-                sagas.validate_references(saga)?;
+                sagas.validate_references(&saga)?;
+                let definition = &mut sagas.machines[saga.machine.0 as usize];
+                definition.live_count += 1;
                 sagas.by_id.insert(Arc::clone(&saga.id), saga.key);
                 // Only root sagas are indexed by business key.
                 if let (Some(business_key), None) = (&saga.business_key, saga.parent) {
-                    let key = (Arc::clone(&saga.tenant), Arc::clone(business_key));
+                    let key = (Arc::clone(&definition.tenant), Arc::clone(business_key));
                     sagas.by_business_key.insert(key, saga.key);
                 }
                 if let Some(at_ms) = saga.armed_ms {
@@ -163,7 +237,8 @@ impl Sagas {
             ));
         }
 
-        sagas.slots = Slots::restore(snapshot.slots, snapshot.free);
+        slots.restore_free_slots(snapshot.free);
+        sagas.slots = slots;
         sagas.logs = snapshot.logs;
         Ok(sagas)
     }

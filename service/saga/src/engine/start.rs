@@ -6,12 +6,31 @@ use serde_json::Value;
 use smallvec::SmallVec;
 
 use super::command::{MachineId, Refused, Reply, SagaKey};
+use super::fingerprint;
+use super::request::RequestError;
 use super::saga::{Run, Saga, approximate_json_size};
 use super::sagas::{RegisteredDefinition, Sagas};
 use super::status::Status;
 use super::step::Flow;
 use crate::expr::Vars;
-use crate::lang::{self, Machine};
+use crate::lang::{self, Machine, Settlements};
+
+/// Factor by which the number of live sagas may exceed [`super::Config::sagas_max`] if the
+/// additional ones are parked.
+const PARKED_SAGAS_FACTOR: usize = 5;
+
+/// The cause of a saga's start.
+#[derive(Clone, Copy)]
+pub(super) enum Origin {
+    Request {
+        input_hash: u64,
+    },
+    /// A saga and the history record that start a child, which has `depth` ancestors.
+    Parent {
+        parent: (SagaKey, u32),
+        depth: u32,
+    },
+}
 
 impl Sagas {
     pub(super) fn register_definition(
@@ -20,7 +39,7 @@ impl Sagas {
         text: &str,
     ) -> Result<MachineId, Refused> {
         let limit = self.shared.config.machines_max;
-        let machine = lang::load_at_version(self.version, None, text)
+        let machine = lang::load_at_version(self.shared.version, None, text)
             .map_err(|error| Refused::Machine(Box::new(error)))?;
 
         let existing = self
@@ -44,14 +63,19 @@ impl Sagas {
     pub(super) fn add_machine(&mut self, tenant: Arc<str>, machine: Machine, id: MachineId) {
         let names = self.latest.entry(Arc::clone(&tenant)).or_default();
         names.insert(Arc::clone(&machine.name), id);
-        let machine = Arc::new(machine);
-        self.machines.push(RegisteredDefinition { tenant, machine });
+        self.machines.push(RegisteredDefinition {
+            tenant,
+            settlements: Settlements::of(&machine),
+            machine: Arc::new(machine),
+            live_count: 0,
+        });
     }
 
     pub(super) fn find_machine(&self, tenant: &str, name: &str) -> Option<MachineId> {
         self.latest.get(tenant)?.get(name).copied()
     }
 
+    /// Starts a root saga. `plain_params` replace `params` if the definition asks for plain data.
     pub(super) fn start_saga(
         &mut self,
         id: Arc<str>,
@@ -59,29 +83,95 @@ impl Sagas {
         tenant: &str,
         business_key: Option<String>,
         params: Vars,
-    ) -> Result<Reply, Refused> {
-        if self.by_id.contains_key(&id) {
-            return Err(Refused::SagaExists(id.to_string()));
-        }
-        let Some(machine) = self.find_machine(tenant, machine) else {
-            return Err(Refused::NoSuchMachine(machine.into()));
-        };
-
-        let tenant = Arc::clone(&self.machines[machine.0 as usize].tenant);
+        plain_params: Option<Vars>,
+    ) -> Result<Reply, RequestError> {
         let business_key: Option<Arc<str>> = business_key
             .filter(|key| !key.trim().is_empty())
             .map(Into::into);
-        if let Some(key) = &business_key
-            && self
-                .by_business_key
-                .contains_key(&(Arc::clone(&tenant), Arc::clone(key)))
-        {
-            return Err(Refused::BusinessKeyInUse(key.to_string()));
+        let input_hash = if self.shared.pays_once() {
+            // This also bounds the nesting for the hash.
+            self.check_params_size(params.iter())?;
+            fingerprint::of_input(machine, tenant, business_key.as_deref(), &params)
+        } else {
+            0
+        };
+        self.check_unused_id(&id, (machine, tenant, business_key.as_deref()), input_hash)?;
+
+        let Some(machine) = self.find_machine(tenant, machine) else {
+            return Err(Refused::NoSuchMachine(machine.into()).into());
+        };
+        let definition = &self.machines[machine.0 as usize];
+        let tenant = Arc::clone(&definition.tenant);
+        if let Some(key) = &business_key {
+            self.check_unused_business_key(&tenant, key)?;
         }
 
+        let params = if self.shared.pays_once() && definition.machine.has_plain_parameters() {
+            check_plain_names(&params)?;
+            plain_params.unwrap_or(params)
+        } else {
+            params
+        };
         self.check_params_size(params.iter())?;
-        let key = self.create_saga(id, machine, tenant, business_key, None, 0, params)?;
+
+        let origin = Origin::Request { input_hash };
+        let key = self.create_saga(id, machine, tenant, business_key, origin, params)?;
         Ok(Reply::Started(key))
+    }
+
+    /// Rejects a start whose ID a live or a remembered saga has. [`Refused::SagaExists`] means that
+    /// the request is a repetition.
+    fn check_unused_id(
+        &self,
+        id: &str,
+        (machine, tenant, business_key): (&str, &str, Option<&str>),
+        input_hash: u64,
+    ) -> Result<(), RequestError> {
+        let is_repetition = if let Some(saga) = self.find(id) {
+            let saga = saga.read();
+            match saga.input_hash {
+                _ if !self.shared.pays_once() => true,
+                0 => {
+                    saga.parent.is_none()
+                        && *self.definition_of(&saga).name == *machine
+                        && *saga.tenant == *tenant
+                        && saga.business_key.as_deref() == business_key
+                }
+                first_hash => first_hash == input_hash,
+            }
+        } else if let Some(entry) = self.remembered.by_id(id, self.shared.now_ms) {
+            let key = business_key.map(|key| fingerprint::of_business_key(tenant, key));
+            entry.has_input(input_hash, key)
+        } else {
+            return Ok(());
+        };
+
+        Err(if is_repetition {
+            Refused::SagaExists(id.to_owned()).into()
+        } else {
+            RequestError::OtherInput(id.to_owned())
+        })
+    }
+
+    fn check_unused_business_key(
+        &self,
+        tenant: &Arc<str>,
+        key: &Arc<str>,
+    ) -> Result<(), RequestError> {
+        let index_key = (Arc::clone(tenant), Arc::clone(key));
+        if self.by_business_key.contains_key(&index_key) {
+            return Err(Refused::BusinessKeyInUse(key.to_string()).into());
+        }
+
+        let fingerprint = fingerprint::of_business_key(tenant, key);
+        match self.remembered.by_key(&fingerprint, self.shared.now_ms) {
+            None => Ok(()),
+            Some(entry) => Err(RequestError::BusinessKeyUsed {
+                key: key.to_string(),
+                status: entry.outcome().status,
+                compensation: entry.outcome().compensation,
+            }),
+        }
     }
 
     pub(super) fn check_params_size<'a, K: AsRef<str>>(
@@ -105,23 +195,22 @@ impl Sagas {
         Ok(())
     }
 
-    #[allow(
-        clippy::too_many_arguments,
-        reason = "a new saga needs all these values"
-    )]
-    /// Creates a saga and runs it until it waits. `parent` is the saga and the history record that
-    /// start a child. Only a root saga has a timeout and is indexed by its business key.
+    /// Creates a saga and runs it until it waits. Only a root saga has a timeout and is indexed by
+    /// its business key.
     pub(super) fn create_saga(
         &mut self,
         id: Arc<str>,
         machine: MachineId,
         tenant: Arc<str>,
         business_key: Option<Arc<str>>,
-        parent: Option<(SagaKey, u32)>,
-        depth: u32,
+        origin: Origin,
         mut vars: Vars,
     ) -> Result<SagaKey, Refused> {
         let key = self.allocate_slot()?;
+        let (parent, depth, input_hash) = match origin {
+            Origin::Request { input_hash } => (None, 0, input_hash),
+            Origin::Parent { parent, depth } => (Some(parent), depth, 0),
+        };
 
         if let Some(business_key) = &business_key {
             vars.set(&"_business_key_".into(), Value::from(&**business_key));
@@ -132,8 +221,13 @@ impl Sagas {
         }
         self.by_id.insert(Arc::clone(&id), key);
 
-        let now_ms = self.shared.now_ms;
-        let deadline_ms = now_ms.saturating_add(self.shared.config.transaction_timeout_ms);
+        let definition = &mut self.machines[machine.0 as usize];
+        definition.live_count += 1;
+        let own_timeout_ms = definition.machine.timeout_ms();
+        let timeout_ms = own_timeout_ms
+            .filter(|_| self.shared.pays_once())
+            .unwrap_or(self.shared.config.transaction_timeout_ms);
+        let deadline_ms = self.shared.now_ms.saturating_add(timeout_ms);
         let saga = Saga {
             id,
             key,
@@ -160,6 +254,9 @@ impl Sagas {
             calls: 0,
             run: Run::default(),
             pending: SmallVec::new(),
+            input_hash,
+            mailbox: None,
+            is_forgotten: false,
         };
 
         self.slots.put(Box::new(saga));
@@ -177,12 +274,32 @@ impl Sagas {
 
     /// Allocates a slot for a new saga.
     pub(super) fn allocate_slot(&mut self) -> Result<SagaKey, Refused> {
+        self.check_capacity(1)?;
         let limit = self.shared.config.sagas_max;
-        if self.len() >= limit {
-            return Err(Refused::TooMuch("live sagas", limit));
-        }
         self.slots
             .allocate()
             .ok_or(Refused::TooMuch("live sagas", limit))
+    }
+
+    /// Checks that the engine can hold `count` more sagas.
+    pub(super) fn check_capacity(&self, count: usize) -> Result<(), Refused> {
+        let limit = self.shared.config.sagas_max;
+        let total_limit = limit.saturating_mul(PARKED_SAGAS_FACTOR);
+        if self.len() - self.slots.parked_count() + count > limit {
+            Err(Refused::TooMuch("live sagas", limit))
+        } else if self.len() + count > total_limit {
+            Err(Refused::TooMuch("live and waiting sagas", total_limit))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Rejects names that would be markers if a state sent all variables as one object.
+fn check_plain_names(params: &Vars) -> Result<(), RequestError> {
+    let mut names = params.iter().map(|(name, _)| name);
+    match names.find(|name| name.starts_with('$') || *name == "@type") {
+        Some(name) => Err(RequestError::ParameterName(name.to_owned())),
+        None => Ok(()),
     }
 }

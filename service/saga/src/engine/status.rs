@@ -20,7 +20,7 @@ pub enum Status {
     /// The outcome is unknown: the work may have taken effect.
     #[serde(rename = "UN")]
     Unknown,
-    /// Skipped by an operator.
+    /// Skipped by an operator, or a `Wait` state whose deadline has passed.
     #[serde(rename = "SK")]
     Skipped,
 }

@@ -13,7 +13,8 @@ use super::saga::Saga;
 use super::status::Status;
 use super::timers::Timers;
 use crate::expr::Root;
-use crate::lang::{Choice, Machine, StateId, StateKind};
+use crate::lang::{Choice, Machine, Settlements, StateId, StateKind};
+use crate::version::REQUESTS_SINCE;
 
 /// Engine state shared by all sagas.
 #[derive(Debug)]
@@ -24,6 +25,8 @@ pub(super) struct EngineContext {
     pub wall_offset_ms: i64,
     /// Leader epoch of the commands being applied.
     pub epoch: u64,
+    /// Feature version of the log, which determines how definitions and requests are interpreted.
+    pub version: u32,
     pub effects: Vec<Effect>,
     pub timers: Timers,
     pub work: VecDeque<QueuedWork>,
@@ -34,9 +37,14 @@ impl EngineContext {
     pub fn date_ms(&self) -> u64 {
         self.now_ms.saturating_add_signed(self.wall_offset_ms)
     }
+
+    /// Returns whether finished sagas are remembered and operators' commands are checked.
+    pub fn pays_once(&self) -> bool {
+        self.version >= REQUESTS_SINCE
+    }
 }
 
-/// Queued work between a parent saga and a child saga.
+/// Queued work that concerns more than one saga.
 #[derive(Debug)]
 pub(super) enum QueuedWork {
     /// Starts a child saga.
@@ -64,6 +72,8 @@ pub(super) enum QueuedWork {
     Abandon(SagaKey),
     /// Handles a saga that has stopped.
     Stopped(SagaKey),
+    /// Handles a saga that has entered a `Wait` state.
+    Waits(SagaKey),
 }
 
 /// Next action of a saga.
@@ -85,6 +95,7 @@ pub(super) enum Flow {
 pub(super) struct Step<'a> {
     pub saga: &'a mut Saga,
     pub machine: &'a Machine,
+    pub settlements: &'a Settlements,
     pub shared: &'a mut EngineContext,
     /// Whether automatic recovery triggered this step.
     pub is_automatic: bool,

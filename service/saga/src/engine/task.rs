@@ -131,10 +131,14 @@ impl Step<'_> {
         }
     }
 
-    /// Dispatches the work of the task with history record `number`: a service call or an operation
-    /// on a child saga.
+    /// Dispatches the work of the task with history record `number`: a service call, a wait or an
+    /// operation on a child saga.
     fn dispatch_work(&mut self, number: u32, task: &Task) -> Flow {
         self.saga.run.last = Some(number);
+        if let Some(wait) = task.wait() {
+            return self.start_wait(number, wait);
+        }
+
         match &task.work {
             Work::Service(service) => {
                 self.start_first_attempt(number, task, service.is_async);
@@ -162,7 +166,7 @@ impl Step<'_> {
                         params,
                     },
                 };
-                self.wait_for_child(number, queued)
+                self.add_pending(number, WaitState::Child, queued)
             }
             Work::CompensateSubMachine => {
                 let record = &self.saga.records[number as usize];
@@ -177,7 +181,7 @@ impl Step<'_> {
                             child,
                             params: first_object(&record.input),
                         };
-                        self.wait_for_child(number, queued)
+                        self.add_pending(number, WaitState::Child, queued)
                     }
                     // A child that never started needs no compensation. Seata fails permanently
                     // here (apache/incubator-seata#3324).
@@ -189,7 +193,8 @@ impl Step<'_> {
         }
     }
 
-    fn wait_for_child(&mut self, record: u32, queued: QueuedWork) -> Flow {
+    /// Makes the saga wait for a child saga or a signal, and queues the work that this needs.
+    pub fn add_pending(&mut self, record: u32, waits: WaitState, queued: QueuedWork) -> Flow {
         let number = self.saga.calls;
         self.saga.calls += 1;
         self.saga.pending.push(PendingCall {
@@ -199,7 +204,7 @@ impl Step<'_> {
             retries: Vec::new(),
             is_doubtful: false,
             epoch: 0,
-            waits: WaitState::Child,
+            waits,
             is_detached: false,
             thrown: None,
         });

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::command::SagaKey;
-use super::saga::{Saga, WaitState};
+use super::saga::Saga;
 use super::sagas::Sagas;
 use super::step::EngineContext;
 
@@ -120,10 +120,7 @@ impl Saga {
         let pending = self
             .pending
             .iter()
-            .filter_map(|pending| match pending.waits {
-                WaitState::Answer(at_ms) | WaitState::Pause(at_ms) => Some(at_ms),
-                WaitState::Child => None,
-            });
+            .filter_map(|pending| pending.waits.due_ms());
         let deadline = (self.parent.is_none() && !self.is_timed_out).then_some(self.deadline_ms);
         let recovery = self.recovery.as_ref().map(|recovery| recovery.due_ms);
         pending
@@ -162,13 +159,11 @@ impl Sagas {
 
         saga.armed_ms = None;
         // Each step below may stop the saga or one of its children, so the work that it queues is
-        // processed before the next. First, the calls whose timeout or retry is due.
+        // processed before the next. First, the calls and waits that are due.
         let due_calls: Vec<u32> = saga
             .pending
             .iter()
-            .filter(|pending| {
-                matches!(pending.waits, WaitState::Answer(at_ms) | WaitState::Pause(at_ms) if at_ms <= now_ms)
-            })
+            .filter(|pending| pending.waits.due_ms().is_some_and(|at_ms| at_ms <= now_ms))
             .map(|pending| pending.number)
             .collect();
         for number in due_calls {

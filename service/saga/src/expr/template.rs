@@ -1,6 +1,7 @@
 //! Templates for `Input` and `Output`: JSON values that contain expressions
 //! (`apache/incubator-seata:saga/seata-saga-engine`, `ParameterUtils.java`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
@@ -157,6 +158,22 @@ impl Template {
             return Self::Literal(list.collect());
         }
         Self::List(parts)
+    }
+
+    /// Returns the root entries that the template reads, or `None` if it depends on the whole root.
+    pub(crate) fn reads(&self) -> Option<BTreeSet<Arc<str>>> {
+        let parts: Vec<&Self> = match self {
+            Self::Expr(expression) => return expression.reads(),
+            Self::Literal(_) | Self::Sequence { .. } => Vec::new(),
+            Self::Map(parts) => parts.list.iter().map(|(_, part)| part).collect(),
+            Self::List(parts) => parts.iter().collect(),
+        };
+
+        let mut names = BTreeSet::new();
+        for part in parts {
+            names.extend(part.reads()?);
+        }
+        Some(names)
     }
 
     /// Evaluates the template with `value` as its root. If the template is just the root, the value

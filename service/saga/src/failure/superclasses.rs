@@ -78,6 +78,10 @@ impl Superclasses {
         Self(pairs.collect())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Creates an exception that a participant has thrown, with its superclasses.
     #[must_use]
     pub fn exception(&self, class: &str, message: impl Into<String>) -> Exception {

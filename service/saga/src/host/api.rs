@@ -8,21 +8,22 @@ use axum::http::{StatusCode, header};
 use axum::{Json, Router};
 use diwan_wire_admin::routes::saga as routes;
 use diwan_wire_admin::saga::{
-    self as api, SagaDetails, SagaException, SagaId, SagaList, SagaQuery, SagaRetry, SagaStep,
-    StartSaga,
+    self as api, SagaDetails, SagaException, SagaId, SagaList, SagaOperationQuery, SagaQuery,
+    SagaRetry, SagaStep, SagaWait, StartSaga,
 };
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
-use diwan_wire_java::parse_exact_json;
+use diwan_wire_java::{parse_exact_json, parse_plain_json};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use super::view::{is_stuck, machine_name};
-use super::{HostError, Hosts, RecordView, SagaView, Start, Summary, definitions};
-use crate::engine::{Ended, Saga, Sagas};
+use super::start::PlainParams;
+use super::view::{is_stuck, is_waiting, machine_name};
+use super::{HostError, Hosts, RecordView, SagaView, Start, Summary, definitions, signals};
+use crate::engine::{Command, Ended, Saga, SagaRef, Sagas, TRACE_VARIABLE};
 
 /// The variable in which a saga stores the value of [`TRACE_HEADER`] from its start.
-pub const TRACE: &str = "_trace_";
+pub const TRACE: &str = TRACE_VARIABLE;
 /// SOFATracer's context header. The server that mounts the router translates other formats to it.
 pub const TRACE_HEADER: &str = "new_rpc_trace_context";
 
@@ -41,6 +42,7 @@ impl Hosts {
             .bind(routes::GET_SAGA, get_saga)
             .bind(routes::OPERATE_ON_SAGA, operate_on_saga)
             .bind(routes::GET_SAGA_DRAWING, get_saga_drawing)
+            .bind(routes::SIGNAL_SAGA, signals::signal_saga)
             .into_router()
     }
 }
@@ -77,6 +79,27 @@ fn to_api_saga(saga: Summary) -> api::Saga {
             due_ms: retry.due_ms,
         }),
         is_archived: saga.is_archived,
+        waits: Vec::new(),
+    }
+}
+
+fn waits_of(saga: &Saga, sagas: &Sagas) -> Vec<SagaWait> {
+    let waits = sagas.open_waits(saga).into_iter().map(|wait| SagaWait {
+        state: wait.state,
+        signal: wait.signal,
+        deadline_ms: sagas.date_ms(wait.deadline_ms),
+    });
+    waits.collect()
+}
+
+/// Adds the signals for which a live saga waits, and those that it keeps.
+fn add_signals(hosts: &Hosts, details: &mut SagaDetails) {
+    for host in hosts.iter() {
+        let sagas = host.shared().lock();
+        if let Some(saga) = sagas.find(&details.summary.id).map(SagaRef::read) {
+            details.summary.waits = waits_of(&saga, &sagas);
+            details.kept_signals = saga.kept_signals().map(str::to_owned).collect();
+        }
     }
 }
 
@@ -100,7 +123,7 @@ fn trace_id(_: &SagaView) -> Option<String> {
     None
 }
 
-fn details_response(saga: SagaView) -> Json<SagaDetails> {
+fn to_api_details(hosts: &Hosts, saga: SagaView) -> SagaDetails {
     let step = |record: RecordView| SagaStep {
         id: record.id,
         state: record.state,
@@ -123,12 +146,18 @@ fn details_response(saga: SagaView) -> Json<SagaDetails> {
         }),
     };
 
-    Json(SagaDetails {
+    let mut details = SagaDetails {
         trace: trace_id(&saga),
         summary: to_api_saga(saga.summary),
         variables: saga.variables,
         history: saga.history.into_iter().map(step).collect(),
-    })
+        kept_signals: Vec::new(),
+        lacks_history: false,
+    };
+    if details.summary.is_running || details.summary.stuck {
+        add_signals(hosts, &mut details);
+    }
+    details
 }
 
 /// Parses a request that contains variables, without rounding their numbers.
@@ -166,11 +195,27 @@ fn parse_start_request(hosts: &Hosts, call: &ApiRequest) -> Result<StartSaga, Ap
     })
 }
 
+/// Parses the parameters of a valid start request again, as plain data.
+fn parse_plain_params(body: &[u8], params: &Map<String, Value>) -> PlainParams {
+    // A marker contains one of these characters, unless it is written with an escape.
+    if !body.iter().any(|byte| b"$@\\".contains(byte)) {
+        return None;
+    }
+    // If a parameter's own name is a marker, a definition with plain parameters rejects the start.
+    match parse_plain_json(body).ok()?.get_mut("params")?.take() {
+        Value::Object(plain) if plain != *params => Some(plain),
+        _ => None,
+    }
+}
+
 async fn start_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaDetails> {
     let mut request = parse_start_request(&hosts, &call)?;
+    let mut plain_params = parse_plain_params(&call.body, &request.params);
     let trace = call.headers().get(TRACE_HEADER);
     if let Some(trace) = trace.and_then(|trace| trace.to_str().ok()) {
-        request.params.insert(TRACE.to_owned(), trace.into());
+        for params in plain_params.iter_mut().chain([&mut request.params]) {
+            params.insert(TRACE.to_owned(), trace.into());
+        }
     }
 
     if request.id.is_empty() {
@@ -185,7 +230,11 @@ async fn start_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaDetails> {
         business_key: request.business_key,
         params: request.params,
     };
-    Ok(details_response(hosts.start(start, timeout).await?))
+    let started = hosts.start_with(start, plain_params, timeout).await?;
+    Ok(Json(SagaDetails {
+        lacks_history: started.lacks_history,
+        ..to_api_details(&hosts, started.view)
+    }))
 }
 
 struct SagaFilter {
@@ -196,29 +245,29 @@ struct SagaFilter {
 }
 
 impl SagaFilter {
-    fn matches(&self, saga: &Saga, sagas: &Sagas) -> bool {
-        let matches_text = |text: &str| self.query.matches(text);
+    fn matches(&self, saga: SagaRef<'_>, sagas: &Sagas) -> bool {
+        let criteria = &self.criteria;
+        let headline = saga.headline();
+        let machine = machine_name(headline.machine, sagas);
+        let is_selected = |expected: &Option<String>, actual: &str| {
+            expected.as_ref().is_none_or(|expected| expected == actual)
+        };
+        let is_retrying = |saga: &Saga| saga.retried_calls().next().is_some();
+        let mut texts = [headline.id, machine]
+            .into_iter()
+            .chain(headline.business_key);
 
-        (!self.criteria.stuck || is_stuck(saga))
-            && (!self.criteria.running || saga.is_running)
-            && self.period.includes(saga.started_ms)
-            && self
-                .criteria
-                .machine
-                .as_ref()
-                .is_none_or(|expected| expected == machine_name(saga, sagas))
-            && self
-                .criteria
-                .status
-                .as_ref()
-                .is_none_or(|expected| *expected == saga.status.to_string())
-            && (!self.criteria.retrying || saga.retried_calls().next().is_some())
-            && (matches_text(&saga.id)
-                || matches_text(machine_name(saga, sagas))
-                || saga.business_key.as_deref().is_some_and(matches_text))
+        (!criteria.stuck || saga.active().is_some_and(is_stuck))
+            && (!criteria.running || saga.active().is_none_or(|saga| saga.is_running))
+            && (!criteria.retrying || saga.active().is_some_and(is_retrying))
+            && (!criteria.waiting || is_waiting(saga, sagas))
+            && self.period.includes(headline.started_ms)
+            && is_selected(&criteria.machine, machine)
+            && is_selected(&criteria.status, headline.status.name())
+            && texts.any(|text| self.query.matches(text))
     }
 
-    fn live_page(&self, hosts: &Hosts) -> Page<Summary> {
+    fn live_page(&self, hosts: &Hosts) -> Page<api::Saga> {
         let mut items = Vec::new();
         let mut matched = 0;
         let limit = self.query.scan_limit();
@@ -228,9 +277,13 @@ impl SagaFilter {
                 if matched == limit {
                     return ControlFlow::Break(());
                 }
-                if saga.parent.is_none() && self.matches(saga, sagas) {
+                if saga.is_root() && self.matches(saga, sagas) {
                     if self.query.includes(matched) {
-                        items.push(Summary::new(saga, sagas));
+                        let saga = saga.read();
+                        items.push(api::Saga {
+                            waits: waits_of(&saga, sagas),
+                            ..to_api_saga(Summary::new(&saga, sagas))
+                        });
                     }
                     matched += 1;
                 }
@@ -245,11 +298,13 @@ impl SagaFilter {
         }
     }
 
-    async fn archived_page(self: Arc<Self>, hosts: &Hosts) -> Result<Page<Summary>, HostError> {
+    async fn archived_page(self: Arc<Self>, hosts: &Hosts) -> Result<Page<api::Saga>, HostError> {
         let filter = self.clone();
-        let matches = move |saga: &Saga, sagas: &Sagas| filter.matches(saga, sagas);
+        let matches =
+            move |saga: &Saga, sagas: &Sagas| filter.matches(SagaRef::Active(saga), sagas);
         let (summaries, is_truncated) = hosts.ended(self.query.end().max(1), matches).await?;
-        let mut page = self.query.page_of_prefix(summaries, is_truncated);
+        let sagas = summaries.into_iter().map(to_api_saga).collect();
+        let mut page = self.query.page_of_prefix(sagas, is_truncated);
 
         if self.query.count && page.total.is_none() {
             let mut total = 0;
@@ -259,7 +314,9 @@ impl SagaFilter {
                 let count = host.query_archive(move |archive| {
                     archive.count(&|record| {
                         let ended = serde_json::from_slice::<Ended>(&record.value);
-                        ended.is_ok_and(|ended| filter.matches(&ended.saga, &shared.lock()))
+                        ended.is_ok_and(|ended| {
+                            filter.matches(SagaRef::Active(&ended.saga), &shared.lock())
+                        })
                     })
                 });
                 total += count.await?.unwrap_or(0);
@@ -287,7 +344,7 @@ async fn list_sagas(hosts: Hosts, call: ApiRequest) -> Reply<SagaList> {
     };
 
     Ok(Json(SagaList {
-        sagas: page.items.into_iter().map(to_api_saga).collect(),
+        sagas: page.items,
         more: page.more,
         total: page.total,
         living: hosts.iter().map(|host| host.shared().lock().len()).sum(),
@@ -308,7 +365,11 @@ async fn get_saga_drawing(hosts: Hosts, call: ApiRequest) -> Reply<Value> {
 
 async fn get_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaDetails> {
     let id = call.path_parameter("id");
-    hosts.find(id).await?.map(details_response).ok_or_else(|| {
+    let details = hosts
+        .find(id)
+        .await?
+        .map(|saga| to_api_details(&hosts, saga));
+    details.map(Json).ok_or_else(|| {
         ApiError::not_found(format!(
             "saga {id} is neither live nor in this node's archive"
         ))
@@ -325,24 +386,37 @@ async fn operate_on_saga(hosts: Hosts, call: ApiRequest) -> Reply<SagaId> {
         parse_with_variables(&hosts, &call.body).map_err(ApiError::invalid)?
     };
 
+    let SagaOperationQuery { allow_unbalanced } = call.query()?;
     tracing::info!(
         saga = id,
         operation,
+        allow_unbalanced,
         "an operator requested an operation on a saga"
     );
 
     let host = hosts.host_holding(&id).await?;
-    match operation {
-        "forward" => host.forward(id.clone(), params, false).await?,
-        "skip" => host.forward(id.clone(), params, true).await?,
-        "compensate" => host.compensate(id.clone(), params).await?,
-        "forget" => host.forget(id.clone()).await?,
-        "reload" => host.reload(&id).await?,
+    let saga = id.clone();
+    let command = match operation {
+        "forward" | "skip" => {
+            let skip = operation == "skip";
+            Command::Forward { saga, params, skip }
+        }
+        "compensate" => Command::Compensate { saga, params },
+        "forget" => Command::Forget { saga },
+        "reload" => {
+            host.reload(&id).await?;
+            return Ok(Json(SagaId { id }));
+        }
         _ => {
             let message = "unknown operation: use forward, skip, compensate, forget or reload";
             return Err(ApiError::not_found(message));
         }
-    }
+    };
 
+    if allow_unbalanced {
+        host.allow_unbalanced(command).await?;
+    } else {
+        host.execute_command(command).await?;
+    }
     Ok(Json(SagaId { id }))
 }

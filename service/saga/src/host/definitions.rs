@@ -12,9 +12,9 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Empty, VersionQuery, content_version};
 use tokio::time::{Instant, sleep};
 
-use super::stored_checks::DefinitionKey;
+use super::stored_checks::{Definitions, is_in_text};
 use super::{Host, HostError, Hosts, VERSION_CHECK_INTERVAL, VERSION_UPGRADE_TIMEOUT};
-use crate::check::{Severity, Source, check_with};
+use crate::check::{Finding, Severity};
 use crate::draw::layout_drawing;
 use crate::engine::Command;
 use crate::lang::{Machine, load};
@@ -97,8 +97,8 @@ impl Host {
 
 impl Hosts {
     /// Returns the latest version of each definition.
-    fn latest_definitions(&self) -> BTreeMap<DefinitionKey, Arc<Machine>> {
-        let mut latest = BTreeMap::<DefinitionKey, _>::new();
+    fn latest_definitions(&self) -> Definitions {
+        let mut latest = Definitions::new();
         // Every log has all definitions.
         while let Some(first) = self.iter().next() {
             let sagas = first.shared().lock();
@@ -124,9 +124,11 @@ impl Hosts {
     pub async fn rejected_definitions(&self) -> BTreeMap<(Arc<str>, Arc<str>), Vec<String>> {
         let hosts = self.clone();
         let check = move || {
-            hosts
-                .checks
-                .rejected_definitions(&hosts.latest_definitions())
+            let logs = hosts.iter();
+            let replaced = logs.flat_map(|host| host.shared().lock().replaced_machines_in_use());
+            let replaced: Vec<_> = replaced.collect();
+            let latest = hosts.latest_definitions();
+            hosts.checks.rejected_definitions(&latest, &replaced)
         };
         tokio::task::spawn_blocking(check).await.unwrap_or_default()
     }
@@ -183,12 +185,11 @@ pub(super) async fn get_machine(hosts: Hosts, call: ApiRequest) -> Reply<SagaDef
 pub(super) async fn check_definition(hosts: Hosts, call: ApiRequest) -> Reply<SagaCheck> {
     let check = move || {
         let text = str::from_utf8(&call.body).map_err(ApiError::invalid)?;
-        let findings = check_with(
-            &[Source { file: "", text }],
-            false,
-            &hosts.checks.superclasses,
-        );
+        let TenantQuery { tenant } = call.query()?;
+        let latest = hosts.latest_definitions();
+        let findings = hosts.checks.check_text(&tenant.into(), text, latest);
 
+        let position_of = |finding: &Finding| finding.place.line.filter(|_| is_in_text(finding));
         let findings = findings.into_iter().map(|finding| SagaFinding {
             severity: if finding.severity == Severity::Error {
                 "error"
@@ -197,9 +198,16 @@ pub(super) async fn check_definition(hosts: Hosts, call: ApiRequest) -> Reply<Sa
             }
             .to_owned(),
             rule: finding.rule.name().to_owned(),
-            line: finding.place.line.map(|(line, _)| line),
-            column: finding.place.line.map(|(_, column)| column),
-            message: finding.message,
+            line: position_of(&finding).map(|(line, _)| line),
+            column: position_of(&finding).map(|(_, column)| column),
+            message: if is_in_text(&finding) {
+                finding.message
+            } else {
+                format!(
+                    "in the stored definition `{}`: {}",
+                    finding.machine, finding.message
+                )
+            },
             path: finding.path,
         });
 

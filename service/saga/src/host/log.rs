@@ -13,8 +13,12 @@ use serde::ser::{Error as _, SerializeSeq as _};
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::mpsc;
 
-use crate::engine::{Call, Command, Config, Effect, Refused, Saga, Sagas, Snapshot, View};
+use crate::engine::{
+    Call, Command, Config, Effect, FinalOutcome, Refused, Request, RequestError, Response, SagaRef,
+    Sagas, SignalError, SignalOutcome, View,
+};
 use crate::expr::VERSION;
+use crate::version::{self, CONDITIONS_SINCE, DATED_SINCE, REQUESTS_SINCE};
 
 /// Notification from the log's thread to the host.
 #[derive(Debug)]
@@ -69,6 +73,15 @@ pub struct CommandResult {
     /// Whether all members can decode [`Command::DefineIf`]. Only the result of a tick reports it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_conditions: bool,
+    /// Whether all members can decode every [`Request`]. Only the result of a tick reports it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_requests: bool,
+    /// The outcome of the existing saga, if it has left the engine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) finished: Option<FinalOutcome>,
+    /// The result of a signal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<Result<SignalOutcome, SignalError>>,
 }
 
 /// Engine state shared between the log, which modifies it, and the host, which reads it.
@@ -100,16 +113,16 @@ impl Shared {
 
     /// Visits the sagas until `visit` breaks. The state lock is released after each chunk, so a
     /// saga that starts or ends during the scan may be missed.
-    pub(super) fn scan(&self, mut visit: impl FnMut(&Saga, &Sagas) -> ControlFlow<()>) {
+    pub(super) fn scan(&self, mut visit: impl FnMut(SagaRef<'_>, &Sagas) -> ControlFlow<()>) {
         for first in (0..).step_by(SCAN_CHUNK) {
             let sagas = self.lock();
-            let Some(mut chunk) = sagas.in_slots(first..first + SCAN_CHUNK) else {
+            let Some(mut chunk) = sagas.refs_in_slots(first..first + SCAN_CHUNK) else {
                 return;
             };
 
             let next = first + SCAN_CHUNK;
             if chunk.try_for_each(|saga| visit(saga, &sagas)).is_break()
-                || sagas.in_slots(next..next + 1).is_none()
+                || sagas.refs_in_slots(next..next + 1).is_none()
             {
                 return;
             }
@@ -171,12 +184,12 @@ impl Serialize for FrozenSagas {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut slots = serializer.serialize_seq(None)?;
         loop {
-            let next = self.state.lock().frozen(&self.view, SNAPSHOT_CHUNK);
+            let next = self.state.lock().frozen_lazily(&self.view, SNAPSHOT_CHUNK);
             let next = next.ok_or_else(|| {
                 S::Error::custom("the saga snapshot was superseded while it was being written")
             })?;
 
-            if next.is_empty() {
+            if next.len() == 0 {
                 return slots.end();
             }
             for slot in next {
@@ -186,8 +199,17 @@ impl Serialize for FrozenSagas {
     }
 }
 
-/// Logs a client's command, without its variables.
-fn log_command(command: &Command) {
+/// Logs a client's request, without its variables.
+fn log_request(request: &Request) {
+    let command = match request {
+        Request::Command(command)
+        | Request::AllowUnbalanced(command)
+        | Request::StartWithPlainForm { start: command, .. } => command,
+        Request::Signal { saga, name, .. } => {
+            return tracing::debug!(saga = saga.as_str(), signal = name, "applying a signal");
+        }
+        Request::Remember(_) => return,
+    };
     let (operation, saga): (&str, &str) = match command {
         Command::Start { id, .. } => ("start", id),
         Command::Forward { saga, .. } => ("forward", saga),
@@ -198,13 +220,29 @@ fn log_command(command: &Command) {
     tracing::debug!(saga, operation, "applying a saga command");
 }
 
-/// From this version of the log on, sagas are dated by the wall clock.
-const DATED_SINCE: u32 = 3;
-/// The version of the log that adds [`Command::DefineIf`].
-const CONDITIONS_SINCE: u32 = 4;
+impl CommandResult {
+    fn new(response: Result<Response, RequestError>, sagas: &Sagas) -> Self {
+        let mut result = Self::default();
+        match response {
+            Ok(Response::Reply(_)) => {}
+            Ok(Response::Signal(outcome)) => result.signal = Some(Ok(outcome)),
+            Err(RequestError::Signal(error)) => result.signal = Some(Err(error)),
+            Err(error) => {
+                if let RequestError::Refused(Refused::SagaExists(id)) = &error {
+                    result.exists = true;
+                    result.finished = sagas.final_outcome(id);
+                }
+                result.is_outdated =
+                    matches!(error, RequestError::Refused(Refused::MachineChanged(_)));
+                result.refused = Some(error.to_string());
+            }
+        }
+        result
+    }
+}
 
 impl Service for Sagas {
-    type Command = Command;
+    type Command = Request;
     type Response = CommandResult;
     type Effect = Call;
     /// ID of a saga that stopped or was removed.
@@ -212,12 +250,16 @@ impl Service for Sagas {
 
     const WALL_TIME_VERSION: Option<u32> = Some(DATED_SINCE);
 
-    fn encode(commands: &[Command]) -> Bytes {
-        batch(commands)
+    fn encode(requests: &[Request]) -> Bytes {
+        json::encode(requests)
     }
 
-    fn decode(entry: &[u8]) -> Vec<Command> {
-        json::decode(entry)
+    fn decode(entry: &[u8]) -> Vec<Request> {
+        // Most entries have only commands, which are parsed faster on their own.
+        match serde_json::from_slice::<Vec<Command>>(entry) {
+            Ok(commands) => commands.into_iter().map(Request::Command).collect(),
+            Err(_) => json::decode(entry),
+        }
     }
 
     fn encode_answers(responses: &[CommandResult]) -> Bytes {
@@ -229,7 +271,7 @@ impl Service for Sagas {
     }
 
     fn version() -> u32 {
-        CONDITIONS_SINCE
+        version::NEWEST
     }
 
     /// Applies a command to the engine, and translates the engine's effects: a call is executed by
@@ -237,20 +279,18 @@ impl Service for Sagas {
     fn apply(
         &mut self,
         context: Context,
-        command: Command,
+        request: Request,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        self.in_version(context.version.min(VERSION));
+        self.in_version(version::of_engine(context.version));
         self.in_leadership(context.epoch);
         self.set_wall_offset(context.date_offset_ms());
-        log_command(&command);
-        let has_conditions =
-            matches!(command, Command::Tick) && context.version >= CONDITIONS_SINCE;
+        log_request(&request);
+        let is_tick = matches!(request, Request::Command(Command::Tick));
 
         let mut effects = Vec::new();
-        // The log's time is in microseconds, and the engine's in milliseconds. This calls the
-        // engine's own `apply`.
-        let reply = self.apply(context.now.0 / 1_000, command, &mut effects);
+        // The log's time is in microseconds, and the engine's in milliseconds.
+        let response = self.execute(context.now.0 / 1_000, request, &mut effects);
 
         for effect in effects {
             match effect {
@@ -274,17 +314,10 @@ impl Service for Sagas {
             }
         }
 
-        match reply {
-            Ok(_) => CommandResult {
-                has_conditions,
-                ..CommandResult::default()
-            },
-            Err(error) => CommandResult {
-                exists: matches!(error, Refused::SagaExists(_)),
-                is_outdated: matches!(error, Refused::MachineChanged(_)),
-                has_conditions,
-                refused: Some(error.to_string()),
-            },
+        CommandResult {
+            has_conditions: is_tick && context.version >= CONDITIONS_SINCE,
+            has_requests: is_tick && context.version >= REQUESTS_SINCE,
+            ..CommandResult::new(response, self)
         }
     }
 
@@ -292,8 +325,8 @@ impl Service for Sagas {
         self.due_ms().map(|due_ms| LogTime(due_ms * 1_000))
     }
 
-    fn tick() -> Command {
-        Command::Tick
+    fn tick() -> Request {
+        Request::Command(Command::Tick)
     }
 
     fn outstanding(&self, epoch: u64, chunk_index: usize) -> Option<Vec<Call>> {
@@ -306,9 +339,7 @@ impl Service for Sagas {
         let view = sagas.freeze();
         let state = state.clone();
         let snapshot = sagas.with_slots(FrozenSagas { view, state });
-        Box::new(move |out: &mut dyn Write| {
-            serde_json::to_writer(out, &snapshot).map_err(io::Error::other)
-        })
+        Box::new(move |out: &mut dyn Write| snapshot.write(out))
     }
 
     fn restore(
@@ -316,13 +347,7 @@ impl Service for Sagas {
         snapshot: &mut dyn Read,
         _: &mut Vec<Arc<str>>,
     ) -> io::Result<Self> {
-        let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
-        // Read the whole snapshot first. Parsing from the reader takes three times as long.
-        let mut text = Vec::new();
-        snapshot.read_to_end(&mut text)?;
-        let snapshot: Snapshot =
-            serde_json::from_slice(&text).map_err(|error| invalid(error.to_string()))?;
-        Sagas::restore(snapshot).map_err(|error| invalid(error.to_string()))
+        Sagas::read_snapshot(snapshot)
     }
 }
 
@@ -354,7 +379,7 @@ mod tests {
 
         let mut ids = std::collections::BTreeSet::new();
         shared.scan(|saga, _| {
-            assert!(ids.insert(saga.id.clone()));
+            assert!(ids.insert(saga.headline().id.to_owned()));
             ControlFlow::Continue(())
         });
         assert_eq!(ids.len(), SCAN_CHUNK + 1);

@@ -7,11 +7,12 @@ mod api;
 mod definitions;
 mod log;
 mod sharding;
+mod signals;
+mod start;
 mod stored_checks;
 mod unwind_safety;
 mod view;
 
-use std::collections::HashMap;
 use std::future::Future;
 use std::ops::ControlFlow;
 use std::pin::Pin;
@@ -21,15 +22,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_storage_archive::{Archive, ArchiveError};
 use diwan_storage_service_host::{AttemptError, barrier_fn, proposer_fn};
+use diwan_wire_admin::ApiError;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::engine::{Call, Command, Ended, Outcome, Saga, Sagas};
+use crate::engine::{Call, Command, Ended, Outcome, RememberLimits, Request, Saga, Sagas};
 pub use api::{TRACE, TRACE_HEADER};
 pub use log::{Shared, Signal, batch};
 pub use sharding::Hosts;
+pub use start::Start;
+use start::StopWaiters;
 pub use view::{Counts, RecordView, RetryView, SagaView, Summary};
 
 /// A boxed future that can be sent between threads.
@@ -71,8 +75,6 @@ pub enum HostError {
     Archive(String),
 }
 
-/// Maximum time to wait for a follower to apply a command that the leader has acknowledged.
-const FOLLOWER_LAG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time to wait for a new log to reach the newest feature version.
 const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between checks of the log's feature version.
@@ -81,30 +83,12 @@ const VERSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// full.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// Callers that wait for a saga to stop, by saga ID.
-type StopWaiters = HashMap<Arc<str>, Vec<oneshot::Sender<()>>>;
-
 /// Handle for starting, inspecting and operating on the sagas of one log. Cheap to clone.
 #[derive(Clone)]
 pub struct Host {
     shared: Shared,
     host: diwan_storage_service_host::Host<Sagas>,
     waiting: Arc<Mutex<StopWaiters>>,
-}
-
-/// Parameters for starting a saga.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Start {
-    /// Saga ID. Starting the same ID again refers to the existing saga.
-    pub id: String,
-    /// Name of the saga definition.
-    pub machine: String,
-    /// Tenant that owns the saga.
-    pub tenant: String,
-    /// Business key chosen by the application.
-    pub business_key: Option<String>,
-    /// Initial variables.
-    pub params: Map<String, Value>,
 }
 
 /// Starts the host's tasks on this thread's runtime.
@@ -189,7 +173,7 @@ fn spawn_call(host: diwan_storage_service_host::Host<Sagas>, invoker: &dyn Invok
             );
         }
 
-        let returned = Command::Returned { call: id, outcome };
+        let returned = Request::Command(Command::Returned { call: id, outcome });
         host.submit_repeatedly(returned, OUTCOME_TIMEOUT).await
     });
 }
@@ -204,21 +188,36 @@ impl Host {
     /// Returns the numbers of sagas and calls.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        Counts::new(&self.shared)
+        Counts::with_waiting(&self.shared).0
     }
 
-    async fn submit_command(&self, command: Command) -> Result<log::CommandResult, HostError> {
+    async fn submit(&self, request: Request) -> Result<log::CommandResult, HostError> {
         self.host
-            .submit(command)
+            .submit(request)
             .await
             .map_err(|error| HostError::Log(error.to_string()))
     }
 
-    async fn execute_command(&self, command: Command) -> Result<(), HostError> {
-        match self.submit_command(command).await?.refused {
+    async fn submit_command(&self, command: Command) -> Result<log::CommandResult, HostError> {
+        self.submit(Request::Command(command)).await
+    }
+
+    async fn execute(&self, request: Request) -> Result<(), HostError> {
+        match self.submit(request).await?.refused {
             None => Ok(()),
             Some(reason) => Err(HostError::Refused(reason)),
         }
+    }
+
+    async fn execute_command(&self, command: Command) -> Result<(), HostError> {
+        self.execute(Request::Command(command)).await
+    }
+
+    /// Returns whether all members of the log can decode every kind of [`Request`].
+    async fn supports_requests(&self) -> Result<bool, HostError> {
+        // This replica may lag, and learns the log's version only when it applies a command.
+        let is_known = self.shared.lock().version() >= crate::version::REQUESTS_SINCE;
+        Ok(is_known || self.submit_command(Command::Tick).await?.has_requests)
     }
 
     /// Registers a saga definition. Running sagas keep the definition that they started with.
@@ -238,102 +237,34 @@ impl Host {
         self.execute_command(Command::Define { tenant, text }).await
     }
 
-    /// Starts a saga unless it already exists, and waits up to `timeout` for it to stop.
+    /// Sets how long, and how many, finished sagas the log remembers. The default is a week.
     ///
     /// # Errors
     ///
-    /// Returns an error if the engine rejects the saga or the log did not accept the command.
-    pub async fn start(&self, start: Start, timeout: Duration) -> Result<SagaView, HostError> {
-        let id: Arc<str> = start.id.as_str().into();
-        // Declared before the receiver, so that it is dropped after it.
-        let _cleanup = WaiterCleanup(&self.waiting, &id);
-
-        // Register the waiter first, because the saga may stop immediately.
-        let (sender, mut stopped) = oneshot::channel();
-        {
-            let mut waiting = self.waiting.lock();
-            let waiters = waiting.entry(id.clone()).or_default();
-            waiters.push(sender);
+    /// Returns an error if a member has an older release or the log did not accept the request.
+    pub async fn remember(&self, limits: RememberLimits) -> Result<(), HostError> {
+        if !self.supports_requests().await? {
+            return Err(HostError::Refused(ApiError::not_upgraded().to_string()));
         }
-
-        let result = self
-            .submit_command(Command::Start {
-                id: id.clone(),
-                machine: start.machine.into(),
-                tenant: start.tenant.into(),
-                business_key: start.business_key,
-                params: start.params.into(),
-            })
-            .await?;
-
-        match result {
-            log::CommandResult {
-                refused: Some(reason),
-                exists: false,
-                ..
-            } => return Err(HostError::Refused(reason)),
-            log::CommandResult { exists: true, .. } => {
-                // The existing saga may have stopped already.
-                if let Some(view) = self.get(&id)
-                    && !view.is_running
-                {
-                    return Ok(view);
-                }
-            }
-            log::CommandResult { refused: None, .. } => {}
-        }
-
-        // After the timeout, the running saga is returned. A follower may first have to apply its
-        // start.
-        let lookup = match tokio::time::timeout(timeout, &mut stopped).await {
-            Ok(_) => self.find(&id).await,
-            Err(_) => {
-                let visible = self.wait_until_visible(&id, stopped);
-                tokio::time::timeout(FOLLOWER_LAG_TIMEOUT, visible)
-                    .await
-                    .unwrap_or(Ok(None))
-            }
-        };
-
-        lookup?.ok_or_else(|| {
-            HostError::Log(format!(
-                "saga `{id}` was started but is not available on this node"
-            ))
-        })
-    }
-
-    /// Waits until a started saga is visible on this node, which may lag behind the leader. The
-    /// archive is read only after the saga stops, because it may hold an earlier saga with the same
-    /// ID.
-    async fn wait_until_visible(
-        &self,
-        id: &str,
-        mut stopped: oneshot::Receiver<()>,
-    ) -> Result<Option<SagaView>, HostError> {
-        loop {
-            let changed = self.shared.state.changed();
-            if let Some(view) = self.get(id) {
-                return Ok(Some(view));
-            }
-
-            tokio::select! {
-                () = changed => {}
-                _ = &mut stopped => return self.find(id).await,
-            }
-        }
+        self.execute(Request::Remember(limits)).await
     }
 
     /// Returns whether the engine holds the saga, either live or recently ended.
     fn holds_saga(&self, id: &str) -> bool {
-        self.shared.lock().get(id).is_some()
+        self.shared.lock().find(id).is_some()
+    }
+
+    /// Returns whether the engine holds or remembers the saga.
+    fn knows_saga(&self, id: &str) -> bool {
+        let sagas = self.shared.lock();
+        sagas.find(id).is_some() || sagas.final_outcome(id).is_some()
     }
 
     /// Returns a saga that is live or recently ended.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<SagaView> {
         let sagas = self.shared.lock();
-        let saga = sagas.get(id)?;
-        Some(SagaView::new(saga, &sagas))
+        Some(SagaView::new(&sagas.find(id)?.read(), &sagas))
     }
 
     /// Returns a saga that is live or in this node's archive.
@@ -427,8 +358,9 @@ impl Host {
             if summaries.len() == limit {
                 return ControlFlow::Break(());
             }
-            if saga.parent.is_none() && filter(saga, sagas) {
-                summaries.push(Summary::new(saga, sagas));
+            let saga = saga.read();
+            if saga.parent.is_none() && filter(&saga, sagas) {
+                summaries.push(Summary::new(&saga, sagas));
             }
             ControlFlow::Continue(())
         });
@@ -472,19 +404,19 @@ impl Host {
     pub async fn forget(&self, saga: String) -> Result<(), HostError> {
         self.execute_command(Command::Forget { saga }).await
     }
-}
 
-/// Removes the closed waiters of a saga when a start request ends, however it ends.
-struct WaiterCleanup<'a>(&'a Mutex<StopWaiters>, &'a str);
-
-impl Drop for WaiterCleanup<'_> {
-    fn drop(&mut self) {
-        let mut waiting = self.0.lock();
-        if let Some(waiters) = waiting.get_mut(self.1) {
-            waiters.retain(|waiter| !waiter.is_closed());
-            if waiters.is_empty() {
-                waiting.remove(self.1);
-            }
+    /// Applies [`Command::Forward`], [`Command::Compensate`] or [`Command::Forget`] although it can
+    /// create money, lose money or pay twice. The other methods reject such a command.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the command is rejected for another reason or the log did not accept it.
+    pub async fn allow_unbalanced(&self, command: Command) -> Result<(), HostError> {
+        // An older log checks no command.
+        if self.supports_requests().await? {
+            self.execute(Request::AllowUnbalanced(command)).await
+        } else {
+            self.execute_command(command).await
         }
     }
 }

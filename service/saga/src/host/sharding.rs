@@ -1,9 +1,10 @@
 //! Sharding of sagas over several logs, each with its own leader.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use super::start::{PlainParams, StartedSaga};
 use super::stored_checks::StoredChecks;
 use super::{Counts, Host, HostError, SagaView, Start, Summary};
 use crate::engine::{Command, Saga, Sagas};
@@ -16,6 +17,8 @@ pub struct Hosts {
     /// Whether the first log has confirmed the number of logs.
     agreed: Arc<AtomicBool>,
     pub(super) checks: Arc<StoredChecks>,
+    /// Number of signals over HTTP that were not accepted.
+    pub(crate) rejected_signals: Arc<AtomicU64>,
 }
 
 impl Hosts {
@@ -27,6 +30,7 @@ impl Hosts {
             hosts: hosts.into(),
             agreed: Arc::default(),
             checks: Arc::default(),
+            rejected_signals: Arc::default(),
         }
     }
 
@@ -108,7 +112,9 @@ impl Hosts {
     pub async fn drawing(&self, id: &str) -> Result<Option<serde_json::Value>, HostError> {
         for host in &*self.hosts {
             let sagas = host.shared().lock();
-            let machine = sagas.get(id).and_then(|saga| sagas.machine(saga.machine));
+            let machine = sagas
+                .find(id)
+                .and_then(|saga| sagas.machine(saga.headline().machine));
             if let Some(machine) = machine.cloned() {
                 drop(sagas);
                 return Ok(Some(crate::draw::json(&machine)));
@@ -149,6 +155,16 @@ impl Hosts {
     ///
     /// Returns an error if the saga is rejected or the log did not accept the command.
     pub async fn start(&self, start: Start, timeout: Duration) -> Result<SagaView, HostError> {
+        let plain_params = start.plain_params();
+        Ok(self.start_with(start, plain_params, timeout).await?.view)
+    }
+
+    pub(super) async fn start_with(
+        &self,
+        start: Start,
+        plain_params: PlainParams,
+        timeout: Duration,
+    ) -> Result<StartedSaga, HostError> {
         self.agree().await?;
         let key = start.business_key.as_ref();
         let host = key.map_or_else(
@@ -156,26 +172,34 @@ impl Hosts {
             |key| self.host_for_key(key),
         );
         let candidate =
-            |candidate: &Host| !std::ptr::eq(candidate, host) && candidate.holds_saga(&start.id);
+            |candidate: &Host| !std::ptr::eq(candidate, host) && candidate.knows_saga(&start.id);
         if self.iter().any(candidate) {
             let id = &start.id;
             let message = format!("saga `{id}` already exists with a different business key");
             return Err(HostError::Refused(message));
         }
-        host.start(start, timeout).await
+        host.start_with(start, plain_params, timeout).await
     }
 
     /// Returns the numbers of sagas and calls in all logs.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        self.iter()
-            .map(Host::counts)
-            .fold(Counts::default(), |sum, counts| Counts {
-                living: sum.living + counts.living,
-                running: sum.running + counts.running,
-                stuck: sum.stuck + counts.stuck,
-                calls: sum.calls + counts.calls,
-            })
+        self.counts_with_waiting().0
+    }
+
+    /// Returns the counts, and the number of root sagas that wait for a signal.
+    pub(crate) fn counts_with_waiting(&self) -> (Counts, u64) {
+        let mut sum = Counts::default();
+        let mut waiting_sum = 0;
+        for host in self.iter() {
+            let (counts, waiting) = Counts::with_waiting(host.shared());
+            sum.living += counts.living;
+            sum.running += counts.running;
+            sum.stuck += counts.stuck;
+            sum.calls += counts.calls;
+            waiting_sum += waiting;
+        }
+        (sum, waiting_sum)
     }
 
     /// Returns summaries of live sagas from all logs. See [`Host::list`].

@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::Start;
 use super::log::Shared;
-use crate::engine::{Exception, Saga, Sagas, Status};
+use crate::engine::{Exception, FinalOutcome, MachineId, Saga, SagaRef, Sagas, Status};
 
 /// Summary of a saga, without its history.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -117,24 +118,33 @@ pub(super) fn is_stuck(saga: &Saga) -> bool {
     !saga.is_running && saga.status == Status::Unknown && !is_undone || saga.recovery.is_some()
 }
 
-pub(super) fn machine_name<'a>(saga: &Saga, sagas: &'a Sagas) -> &'a str {
-    let machine = sagas.machine(saga.machine);
-    machine.map_or("", |machine| &machine.name)
+/// Returns whether a saga or one of its sub-sagas is in a `Wait` state.
+pub(super) fn is_waiting(saga: SagaRef<'_>, sagas: &Sagas) -> bool {
+    saga.active()
+        .is_none_or(|saga| !sagas.open_waits(saga).is_empty())
+}
+
+pub(super) fn machine_name(machine: MachineId, sagas: &Sagas) -> &str {
+    sagas.machine(machine).map_or("", |machine| &machine.name)
 }
 
 impl Counts {
-    pub(super) fn new(shared: &Shared) -> Self {
+    /// Returns the counts, and the number of root sagas that wait for a signal.
+    pub(crate) fn with_waiting(shared: &Shared) -> (Self, u64) {
         let mut counts = Self::default();
-        shared.scan(|saga, _| {
-            counts.calls += saga.open_calls() as u64;
-            if saga.parent.is_none() {
+        let mut waiting = 0;
+        shared.scan(|saga, sagas| {
+            let active = saga.active();
+            counts.calls += active.map_or(0, Saga::open_calls) as u64;
+            if saga.is_root() {
                 counts.living += 1;
-                counts.running += u64::from(saga.is_running);
-                counts.stuck += u64::from(is_stuck(saga));
+                counts.running += u64::from(active.is_none_or(|saga| saga.is_running));
+                counts.stuck += u64::from(active.is_some_and(is_stuck));
+                waiting += u64::from(is_waiting(saga, sagas));
             }
             ControlFlow::Continue(())
         });
-        counts
+        (counts, waiting)
     }
 }
 
@@ -155,7 +165,7 @@ impl Summary {
 
         Self {
             id: saga.id.to_string(),
-            machine: machine_name(saga, sagas).to_owned(),
+            machine: machine_name(saga.machine, sagas).to_owned(),
             tenant: saga.tenant.to_string(),
             business_key: saga.business_key.as_ref().map(ToString::to_string),
             status: saga.status,
@@ -188,6 +198,38 @@ impl Summary {
 }
 
 impl SagaView {
+    /// Returns the view of a saga of which only the outcome and the repeated start are known.
+    pub(super) fn of_remembered(start: Start, outcome: FinalOutcome) -> Self {
+        let summary = Summary {
+            id: start.id,
+            machine: start.machine,
+            tenant: start.tenant,
+            business_key: start.business_key.filter(|key| !key.trim().is_empty()),
+            status: outcome.status,
+            compensation_status: outcome.compensation,
+            is_running: false,
+            started_ms: outcome.started_ms,
+            ended_ms: Some(outcome.ended_ms),
+            states: 0,
+            recovers_ms: None,
+            tries: 0,
+            stuck: false,
+            trouble: None,
+            retry: None,
+            is_archived: true,
+        };
+        Self {
+            summary,
+            variables: Map::new(),
+            history: Vec::new(),
+        }
+    }
+
+    pub(super) fn has_outcome(&self, outcome: FinalOutcome) -> bool {
+        (self.started_ms, self.ended_ms) == (outcome.started_ms, Some(outcome.ended_ms))
+            && (self.status, self.compensation_status) == (outcome.status, outcome.compensation)
+    }
+
     pub(super) fn new(saga: &Saga, sagas: &Sagas) -> Self {
         let machine = sagas.machine(saga.machine);
         let thrown = |number| {

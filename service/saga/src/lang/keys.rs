@@ -39,6 +39,7 @@ const SERVICE: &[&str] = &[
     "ParameterTypes",
     "IsAsync",
 ];
+const WAIT: &[&str] = &["Signal", "TimeoutSeconds", "OnTimeout", "Output", "Status"];
 pub(super) const RETRY: &[&str] = &[
     "Exceptions",
     "IntervalSeconds",
@@ -64,6 +65,7 @@ pub(super) fn keys_of_state(kind: &str) -> Vec<&'static [&'static str]> {
         "Choice" => vec![STATE, &["Choices", "Default"]],
         "Fork" => vec![STATE, &["Branches", "Parallel", "AwaitTimeout"]],
         "Parallel" => vec![STATE, &["Branches", "Parallel", "Output"]],
+        "Wait" => vec![STATE, WAIT],
         "Fail" => vec![STATE, &["ErrorCode", "Message"]],
         _ => vec![STATE],
     }

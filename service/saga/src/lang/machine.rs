@@ -95,6 +95,11 @@ impl Machine {
     pub fn fork_of(&self, id: StateId) -> Option<StateId> {
         self.forks.get(usize::from(id.0)).copied().flatten()
     }
+
+    /// Returns the outermost fork whose branch contains the state.
+    pub(crate) fn outermost_fork_of(&self, id: StateId) -> Option<StateId> {
+        std::iter::successors(self.fork_of(id), |fork| self.fork_of(*fork)).last()
+    }
 }
 
 /// A state of a saga definition.
@@ -138,7 +143,7 @@ pub enum Money {
 /// Type of a state.
 #[derive(Debug)]
 pub enum StateKind {
-    /// Calls a service, runs a script or runs a child saga.
+    /// Calls a service, runs a script, runs a child saga or waits for a signal.
     Task(Box<Task>),
     /// Selects the next state by conditions.
     Choice(Choice),
@@ -226,7 +231,7 @@ pub struct Task {
 /// Work that a task performs.
 #[derive(Debug)]
 pub enum Work {
-    /// Calls a participant.
+    /// Calls a participant, unless the task is a [`super::Wait`].
     Service(Arc<Service>),
     /// Evaluates a script.
     Script(Script),

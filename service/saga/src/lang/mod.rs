@@ -12,8 +12,10 @@ mod machine;
 mod parallel;
 mod parse;
 mod rules;
+mod settings;
 mod state;
 mod task;
+mod wait;
 
 pub use call_settings::CallSettings;
 pub(crate) use designer::parse_as_plain_definition;
@@ -25,6 +27,8 @@ pub use machine::{
 pub(crate) use parse::load_at_version;
 pub use parse::{load, load_named};
 pub(crate) use rules::successors;
+pub use wait::Wait;
+pub(crate) use wait::{Settlements, status_variable};
 
 /// Maximum size of a saga definition, in bytes.
 pub const MACHINE_BYTES_MAX: usize = 1 << 20;

@@ -14,9 +14,10 @@ use super::machine::{Digest, Machine, Recover, State, StateId, StateKind, Task, 
 use super::state::ParseContext;
 use super::{
     Fault, LoadError, MACHINE_BYTES_MAX, STATES_MAX, Warning, WarningKind, designer, fork, keys,
-    parallel, rules, state,
+    parallel, rules, settings, state, wait,
 };
 use crate::expr::{Dialect, Language, VERSION};
+use crate::version::REQUESTS_SINCE;
 
 /// Maximum number of warnings for which a line number is computed.
 const LOCATED_WARNINGS_MAX: usize = 100;
@@ -118,7 +119,7 @@ pub(crate) fn load_at_version(
     };
 
     let mut load_warnings = Warnings::new();
-    let machine = read_machine(&root, text, has_java, &mut load_warnings, &mut copies).map_err(
+    let machine = read_machine(&root, text, log_version, &mut load_warnings, &mut copies).map_err(
         |(path, cause)| LoadError {
             place: locate(path, &copies),
             what: Box::new(cause),
@@ -159,10 +160,11 @@ pub(crate) fn load_at_version(
 fn read_machine(
     root: &Value,
     text: &str,
-    has_java: bool,
+    log_version: u32,
     load_warnings: &mut Warnings,
     copies: &mut parallel::Copies,
 ) -> Result<Machine, Rejection> {
+    let has_java = log_version >= VERSION;
     let root = if designer::is_designer_format(root) {
         Cow::Owned(designer::convert_diagram(root)?)
     } else {
@@ -199,6 +201,7 @@ fn read_machine(
             dialect: read_dialect(&object)?,
             has_java,
         },
+        has_waits: log_version >= REQUESTS_SINCE,
         services: if has_java {
             read_service_map(&object)?
         } else {
@@ -238,6 +241,9 @@ fn read_machine(
     mark_compensation_pairs(&mut machine)?;
     fork::pair_forks_with_joins(&mut machine)?;
     rules::check_seata_rules(&machine)?;
+    wait::check_waits(&machine)?;
+    wait::classify_exceptions_of_settlers(&mut machine);
+    settings::warn_about_invalid_settings(&machine, load_warnings);
     Ok(machine)
 }
 

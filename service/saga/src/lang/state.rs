@@ -12,7 +12,7 @@ use super::attributes::{
 use super::location::Path;
 use super::machine::{Choice, Fork, Money, Service, State, StateId, StateKind, Work};
 use super::parse::warn_about_unknown_keys;
-use super::{Fault, WarningKind, keys, task};
+use super::{Fault, WarningKind, keys, task, wait};
 use crate::expr::Language;
 
 /// Context for parsing a state: the names of all states and the expression language.
@@ -20,6 +20,8 @@ use crate::expr::Language;
 pub(super) struct ParseContext<'a> {
     pub by_name: &'a BTreeMap<Arc<str>, StateId>,
     pub language: Language,
+    /// Whether all members of the log support the `Wait` state.
+    pub has_waits: bool,
     /// Optional map from bean names to RPC services: `"Extensions": {"services": {"bean":
     /// "interface:version"}}`.
     pub services: Option<&'a Map<String, Value>>,
@@ -78,6 +80,14 @@ pub(super) fn read_state(
             names,
             warnings,
         )?),
+        "Wait" if names.has_waits => {
+            StateKind::Task(wait::read_wait(name, object, names, warnings)?)
+        }
+        "Wait" => {
+            let expected = "available until all nodes of the cluster are upgraded";
+            let value = kind.into();
+            return Err((object.path.key("Type"), Fault::Value { value, expected }));
+        }
         "Choice" => {
             if next.is_some() {
                 let message =

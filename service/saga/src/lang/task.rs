@@ -175,7 +175,7 @@ fn read_catch(
 
 /// Parses the `Status` rules in source order. Each key is `$Exception{class}` or an expression on
 /// the result.
-fn read_status_rules(
+pub(super) fn read_status_rules(
     rules: &JsonObject<'_>,
     names: ParseContext<'_>,
     warnings: &mut Warnings,

@@ -6,6 +6,7 @@ mod http;
 mod invoke;
 mod locate;
 mod metrics;
+mod remember;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -71,7 +72,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     .on_loopback_unless(&["login", "users_file"])],
     is_audited,
     admin_body_bytes_max: crate::lang::MACHINE_BYTES_MAX,
-    shared: &["logs", "login", "users_file"],
+    shared: &["logs", "login", "users_file", "remember_ms", "remember_max"],
     ..RoleDescriptor::new("saga", Saga::KEYS, parse_role_config)
 };
 
@@ -88,6 +89,10 @@ role_section! { saga: Saga {
     listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8792)),
     /// time for which a finished saga stays in memory, in milliseconds
     keep_ended_ms: u64 = 60_000,
+    /// time for which the ID and business key of a finished saga are remembered after that, in milliseconds; by default archive.keep_hours
+    remember_ms: Option<u64> = None,
+    /// maximum number of remembered sagas per log, each of which needs up to 100 bytes of memory
+    remember_max: u64 = 10_000_000,
     /// number of logs over which sagas are spread; the same on all nodes, and cannot be changed
     logs: usize = 1,
     /// file with a name and a password per line, for logins over HTTP
@@ -140,6 +145,7 @@ async fn translate_trace(mut request: Request) -> Request {
 fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Saga::read(text)?;
     check_in_range("saga.logs", table.logs as u64, 1, GROUPS.len() as u64)?;
+    check_in_range("saga.remember_max", table.remember_max, 1, 1_000_000_000)?;
     let users = read_password_file("saga.users_file", table.users_file.as_deref())?;
     let discovery =
         DiscoverySettings::read(&table.discovery, table.discovery_login_file.as_deref())?;
@@ -251,6 +257,7 @@ impl SagaRole {
         let rejected_count = Arc::<AtomicUsize>::default();
         diwan_core_cold::spawn(check_definitions(hosts.clone(), rejected_count.clone()));
         diwan_core_cold::spawn(verify_log_count(hosts.clone(), node.clone()));
+        diwan_core_cold::spawn(remember::apply_remember_limits(hosts.clone(), node.clone()));
         diwan_core_cold::spawn(enable_java_values_when_supported(
             hosts.clone(),
             participants.clone(),
@@ -292,10 +299,15 @@ impl Running for RunningSagas {
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        let counts = self.hosts.counts();
         let loads = self.participants.concurrency_counts();
         let rejected_count = self.rejected_count.load(Relaxed);
-        Box::pin(async move { metrics::record_metrics(&counts, rejected_count, &loads, readings) })
+        Box::pin(
+            async move { metrics::record_metrics(&self.hosts, rejected_count, &loads, readings) },
+        )
+    }
+
+    fn problems(&self) -> Vec<String> {
+        Vec::from_iter(remember::describe_shortened_period(&self.hosts))
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {

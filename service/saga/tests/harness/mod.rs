@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use diwan_service_saga::engine::{
-    Call, CallId, Command, Config, Effect, Ended, Exception, Kind, Outcome, Refused, Reply, Saga,
-    Sagas,
+    Call, CallId, Command, Config, Effect, Ended, Exception, Kind, Outcome, Refused, Reply,
+    Request, RequestError, Response, Saga, Sagas,
 };
 use serde_json::{Map, Value, json};
 
@@ -89,7 +89,19 @@ impl SagaHarness {
         let mut effects = Vec::new();
         self.log.push((self.now_ms, command.clone()));
         let reply = self.sagas.apply(self.now_ms, command, &mut effects);
+        self.handle_effects(effects);
+        reply
+    }
 
+    pub fn execute(&mut self, request: Request) -> Result<Response, RequestError> {
+        let mut effects = Vec::new();
+        let response = self.sagas.execute(self.now_ms, request, &mut effects);
+        self.handle_effects(effects);
+        response
+    }
+
+    /// Calls the participant, and applies its responses.
+    fn handle_effects(&mut self, effects: Vec<Effect>) {
         let mut queue = VecDeque::from(effects);
         while let Some(effect) = queue.pop_front() {
             match effect {
@@ -116,8 +128,6 @@ impl SagaHarness {
                 Effect::Stopped { .. } => {}
             }
         }
-
-        reply
     }
 
     pub fn start(&mut self, machine: &str, params: Value) -> Result<Reply, Refused> {

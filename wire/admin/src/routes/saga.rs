@@ -21,7 +21,7 @@ routes! {
 
     CHECK_DEFINITION: Post "/saga/v1/check", Operator,
         "Check a saga definition without storing it",
-        [.body::<Value>().returns::<SagaCheck>()];
+        [.query::<TenantQuery>().body::<Value>().returns::<SagaCheck>()];
 
     LIST_SAGAS: Get "/saga/v1/sagas", Viewer,
         "List sagas",
@@ -43,7 +43,12 @@ routes! {
         "Resume, skip, compensate, forget or reload a saga; the body replaces variables",
         [
             .choices(&["forward", "skip", "compensate", "forget", "reload"])
+            .query::<SagaOperationQuery>()
             .body::<Map<String, Value>>()
             .returns::<SagaId>()
         ];
+
+    SIGNAL_SAGA: Post "/saga/v1/sagas/{id}/signals/{name}", Operator,
+        "Send a signal with a JSON value to a saga, selected by its ID or business key",
+        [.query::<SagaSignalQuery>().body::<Value>().returns::<SagaSignalReceipt>()];
 }

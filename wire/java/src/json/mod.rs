@@ -15,7 +15,7 @@ use serde_json::{Map, Number, Value as Json};
 
 pub use doubles::alternatives_with_doubles;
 use markers::single_key_object;
-pub use parse::{parse_exact_json, parse_plain_json};
+pub use parse::{escape_markers, parse_exact_json, parse_plain_json};
 pub use plain::{from_plain_json, to_plain_json};
 pub use to_java::{ConversionError, InferredType, convert_text, infer_type, to_value};
 

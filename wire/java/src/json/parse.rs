@@ -23,6 +23,11 @@ pub fn parse_plain_json(text: &[u8]) -> serde_json::Result<Json> {
     ))
 }
 
+/// Escapes the objects of a value in which no key is a marker.
+pub fn escape_markers(plain: Json) -> Json {
+    escape_with_exact_numbers(plain, None)
+}
+
 /// Escapes the objects of `rounded`, and takes its numbers from `exact`, which has the same shape.
 fn escape_with_exact_numbers(rounded: Json, mut exact: Option<Json>) -> Json {
     match rounded {
