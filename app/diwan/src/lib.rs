@@ -55,6 +55,7 @@ pub mod net;
 #[cfg(feature = "raft")]
 pub mod raft;
 pub mod rpc;
+pub mod saga;
 pub mod trace;
 pub mod tx;
 
