@@ -8,28 +8,23 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan_core_http::{Method, StatusCode};
-use parking_lot::Mutex;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
+use diwan::saga::{Client, Outcome, Saga, SagaError, Start};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::http::JsonClient;
 use crate::shard::Shard;
 use crate::transfers_file::Transfer;
 
-/// Maximum number of idle connections to the node.
-const IDLE_MAX: usize = 256;
 /// Time for which the node waits for the saga to finish before it responds. The gateway then
 /// repeats the request.
-const WAIT_MS: u64 = 5_000;
+const WAIT: Duration = Duration::from_secs(5);
+/// Time after which a request to an unavailable node fails.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A client for a node's saga API.
+/// Runs transfers as sagas on a node.
 pub(crate) struct SagaClient {
-    addr: SocketAddr,
-    idle: Mutex<Vec<JsonClient>>,
+    client: Client,
 }
 
 /// The result of a transfer.
@@ -43,49 +38,12 @@ pub(crate) enum TransferOutcome {
     Unknown(String),
 }
 
-/// A response of the saga API.
-#[derive(Debug, Deserialize)]
-struct SagaResponse {
-    #[serde(default)]
-    status: String,
-    #[serde(default)]
-    compensation_status: Option<String>,
-    #[serde(default)]
-    is_running: bool,
-    #[serde(default)]
-    trouble: Option<String>,
-    /// The error message, if the node rejected the request.
-    #[serde(default)]
-    error: Option<String>,
-}
-
 impl SagaClient {
     pub(crate) fn new(addr: SocketAddr) -> Self {
+        let client = Client::new([addr.to_string()]).expect("a socket address is a valid address");
         Self {
-            addr,
-            idle: Mutex::default(),
+            client: client.with_timeout(REQUEST_TIMEOUT),
         }
-    }
-
-    fn take_connection(&self) -> JsonClient {
-        let mut idle = self.idle.lock();
-        idle.pop().unwrap_or_else(|| JsonClient::new(self.addr))
-    }
-
-    fn return_connection(&self, connection: JsonClient) {
-        let mut idle = self.idle.lock();
-        if idle.len() < IDLE_MAX {
-            idle.push(connection);
-        }
-    }
-
-    async fn post(&self, path: &str, body: &Value) -> std::io::Result<SagaResponse> {
-        let mut connection = self.take_connection();
-        let response = connection.post::<SagaResponse>(path, body).await;
-        if response.is_ok() {
-            self.return_connection(connection);
-        }
-        response.map(|(_, response)| response)
     }
 
     /// Registers a saga definition for each pair of shards, retrying until the node accepts it.
@@ -94,16 +52,11 @@ impl SagaClient {
             .iter()
             .flat_map(|from| shards.iter().map(move |to| (from, to)))
         {
-            let machine = saga_definition(*from, *to);
-            loop {
-                match self.post("/saga/v1/machines", &machine).await {
-                    Ok(SagaResponse { error: None, .. }) => break,
-                    Ok(SagaResponse {
-                        error: Some(reason),
-                        ..
-                    }) => eprintln!("gateway: the node rejected a saga definition: {reason}"),
-                    // The node may still be starting.
-                    Err(_) => {}
+            let definition = saga_definition(*from, *to).to_string();
+            while let Err(error) = self.client.define(&definition).await {
+                // An unavailable node may still be starting.
+                if !matches!(error, SagaError::Unavailable(_)) {
+                    eprintln!("gateway: the node rejected a saga definition: {error}");
                 }
                 sleep(RETRY_INTERVAL).await;
             }
@@ -113,24 +66,13 @@ impl SagaClient {
     /// Returns true if a saga with this ID exists. Also returns true if the node does not respond,
     /// because the saga may exist.
     pub(crate) async fn may_have_started(&self, id: &str) -> bool {
-        let mut connection = self.take_connection();
-        let path = format!("/saga/v1/sagas/{}", encode_path_segment(id));
-        let response = connection.request_raw(Method::GET, &path, Vec::new()).await;
-        let is_unknown = matches!(&response, Ok((StatusCode::NOT_FOUND, _)));
-        if response.is_ok() {
-            self.return_connection(connection);
-        }
-        !is_unknown
+        !matches!(self.client.get(id).await, Ok(None))
     }
 
     /// Returns the result of a transfer, or `None` if it has not finished or the node does not
     /// respond.
     pub(crate) async fn finished_outcome(&self, id: &str) -> Option<TransferOutcome> {
-        let mut connection = self.take_connection();
-        let path = format!("/saga/v1/sagas/{}", encode_path_segment(id));
-        let response = connection.get::<SagaResponse>(&path).await.ok()?;
-        self.return_connection(connection);
-        to_outcome(response).ok()
+        to_outcome(&self.client.get(id).await.ok()??)
     }
 
     /// Starts a transfer between two shards and waits for its result. If the saga already exists,
@@ -143,19 +85,15 @@ impl SagaClient {
         wait_max: Duration,
     ) -> TransferOutcome {
         let deadline = Instant::now() + wait_max;
-
-        let start = json!({
-            "id": transfer.id,
-            "machine": definition_name(from, to),
-            "params": { "id": transfer.id, "from": transfer.from, "to": transfer.to, "cents": transfer.amount.0 },
-            "wait_ms": WAIT_MS,
-        });
+        let start = Start::new(&transfer.id, definition_name(from, to)).with_wait(WAIT);
+        let params = json!({ "id": transfer.id, "from": transfer.from, "to": transfer.to, "cents": transfer.amount.0 });
 
         loop {
-            let reason = match self.post("/saga/v1/sagas", &start).await {
-                Ok(response) => match to_outcome(response) {
-                    Ok(outcome) => return outcome,
-                    Err(unfinished) => unfinished.to_string(),
+            let reason = match self.client.start(&start, &params).await {
+                Ok(saga) => match (to_outcome(&saga), saga.last_error) {
+                    (Some(outcome), _) => return outcome,
+                    (None, Some(failure)) => format!("the saga will be retried: {failure}"),
+                    (None, None) => "the saga is still running".to_owned(),
                 },
                 Err(error) => error.to_string(),
             };
@@ -168,46 +106,16 @@ impl SagaClient {
     }
 }
 
-/// The reason why the result of a saga is not known yet.
-#[derive(Debug, thiserror::Error)]
-enum Unfinished {
-    /// The node has responded with this error message.
-    #[error("{0}")]
-    Node(String),
-    #[error("the saga is still running")]
-    Running,
-    #[error("the saga has status {status} and will be retried: {failure}")]
-    Retrying { status: String, failure: String },
-}
-
-/// Converts a saga's status to a transfer result.
-fn to_outcome(response: SagaResponse) -> Result<TransferOutcome, Unfinished> {
-    if let Some(reason) = response.error {
-        return Err(Unfinished::Node(reason));
+/// Returns the result of a transfer, or `None` if its saga has not finished.
+fn to_outcome(saga: &Saga) -> Option<TransferOutcome> {
+    match saga.outcome()? {
+        Outcome::Succeeded => Some(TransferOutcome::Done),
+        Outcome::Failed | Outcome::Compensated => {
+            let failure = saga.last_error.clone().unwrap_or_default();
+            Some(TransferOutcome::Rejected(failure))
+        }
+        _ => None,
     }
-
-    let failure = response.trouble.unwrap_or_default();
-    if response.is_running {
-        return Err(Unfinished::Running);
-    }
-
-    match (
-        response.status.as_str(),
-        response.compensation_status.as_deref(),
-    ) {
-        ("SU", None) => Ok(TransferOutcome::Done),
-        ("FA", None) | (_, Some("SU")) => Ok(TransferOutcome::Rejected(failure)),
-        (status, _) => Err(Unfinished::Retrying {
-            status: status.to_owned(),
-            failure,
-        }),
-    }
-}
-
-/// Encodes an ID as a path segment.
-fn encode_path_segment(id: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
-    utf8_percent_encode(id, ESCAPED).to_string()
 }
 
 fn definition_name(from: Shard, to: Shard) -> String {
@@ -225,7 +133,7 @@ fn saga_definition(from: Shard, to: Shard) -> Value {
         "Comment": "Debit, then credit. The debit is reversed unless the credit may have been applied",
         "StartState": "LookAtTarget",
         "RecoverStrategy": "Forward",
-        "Extensions": { "recover": "Pivot" },
+        "Extensions": { "recover": "Pivot", "plain_parameters": true },
         "States": {
             "LookAtTarget": {
                 "Type": "ServiceTask",

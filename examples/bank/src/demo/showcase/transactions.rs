@@ -80,6 +80,7 @@ pub(super) async fn start_sample_transactions(
         "Comment": "The refund service is deliberately not running",
         "StartState": "Refund",
         "RecoverStrategy": "Forward",
+        "Extensions": { "plain_parameters": true },
         "States": { "Refund": task("refund", "Notify"), "Notify": task("notify", "Done"), "Done": { "Type": "Succeed" } },
     });
     send_with_retries(addresses.admin, "POST /saga/v1/machines", machine).await?;
