@@ -108,14 +108,25 @@ test("a saga shows what is blocked, and keeps large integers exact", async (page
   await shows(page.getByRole("group", { name: "State diagram" }).getByRole("listitem").filter({ hasText: "Debit" }), "Succeeded");
 });
 
-test("a stuck saga can be archived, reloaded and skipped", async (page) => {
+test("archiving or skipping a saga that owes money needs a second confirmation", async (page) => {
+  async function confirmTwice(dialog, label) {
+    await dialog.getByRole("button", { name: label }).click();
+    const override = page.getByRole("dialog", { name: `Rejected: ${label}` });
+    await shows(override.getByRole("alert"), "allow_unbalanced=true");
+    assert.ok(await override.getByRole("button", { name: "Apply anyway" }).isDisabled());
+    assert.ok(!(await saga("P-91")).is_archived);
+
+    await override.getByLabel("I will balance the accounts myself").check();
+    await submit(override);
+  }
+
   await open(page, "/sagas/P-91");
-  await submit(await openDialog(page, "Mark as resolved"));
+  await confirmTwice(await openDialog(page, "Mark as resolved"), "Mark as resolved");
   await submit(await openDialog(page, "Reload from archive"));
   await shows(page, "Needs manual action");
   const dialog = await openDialog(page, "Skip step");
   await shows(dialog, "A0704 may never receive 990.");
-  await submit(dialog);
+  await confirmTwice(dialog, "Skip step");
   await until("the saga to finish", async () => (await saga("P-91")).status === "SU");
 });
 

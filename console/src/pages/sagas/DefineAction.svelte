@@ -7,7 +7,11 @@
   import Findings from "./Findings.svelte";
   import { m } from "./messages";
 
-  const TEMPLATE = JSON.stringify({ Name: "example", Version: "1", StartState: "Done", States: { Done: { Type: "Succeed" } } }, null, 2);
+  const TEMPLATE = JSON.stringify(
+    { Name: "example", Version: "1", Extensions: { plain_parameters: true }, StartState: "Done", States: { Done: { Type: "Succeed" } } },
+    null,
+    2,
+  );
   const { definition }: { definition?: SagaDefinition } = $props();
 
   const edit = new Edit({
@@ -62,6 +66,6 @@
   ondone={(link) => link && navigate(link)}
 >
   <Editor label={m.definition} language="json" minHeight={240} maxHeight={360} bind:value={form.text} />
-  <Findings text={form.text} />
+  <Findings text={form.text} tenant={form.tenant} />
   {#if !definition}<div class="fields"><Field label={m.tenant} bind:value={form.tenant} /></div>{/if}
 </Action>

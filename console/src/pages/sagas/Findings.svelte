@@ -1,21 +1,24 @@
 <!-- @component Runs `saga check` on a definition, and lists its findings. -->
 <script lang="ts">
-  import { post } from "../../lib";
+  import { post, url } from "../../lib";
   import type { SagaCheck } from "../../lib/api";
   import { Badge, ErrorNotice, Notice } from "../../ui";
   import { m } from "./messages";
 
   const DEBOUNCE_MS = 300;
-  const { text }: { text: string } = $props();
+  const { text, tenant }: { text: string; tenant: string } = $props();
 
   let outcome: { check?: SagaCheck; error?: unknown } | undefined = $state.raw();
   const checked = $derived(text);
+  // The tenant selects the stored sub-sagas and parents that are checked with the definition.
+  const checkUrl = $derived(url("/saga/v1/check", { tenant }));
 
   $effect(() => {
     const body = checked;
+    const target = checkUrl;
     let isCurrent = true;
     const timer = setTimeout(async () => {
-      const result = await post<SagaCheck>("/saga/v1/check", body).then((check) => ({ check }), (error) => ({ error }));
+      const result = await post<SagaCheck>(target, body).then((check) => ({ check }), (error) => ({ error }));
       if (isCurrent) outcome = result;
     }, DEBOUNCE_MS);
     return () => {

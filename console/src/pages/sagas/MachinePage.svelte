@@ -7,8 +7,8 @@
   import Diagram from "../../ui/diagram/Diagram.svelte";
   import Findings from "./Findings.svelte";
   import { m } from "./messages";
-  import { withVariables } from "./status";
   import StartAction from "./StartAction.svelte";
+  import { waitNote } from "./waits";
 
   const { name }: { name: string } = $props();
 
@@ -44,13 +44,13 @@
     {/if}
   {/snippet}
   <Load {resource}>
-    {#snippet children({ drawing })}
+    {#snippet children({ drawing, tenant })}
       <div class="columns">
         <div class="stack">
-          {#if session.can("operator")}<Card title={m.check}><Findings {text} /></Card>{/if}
+          {#if session.can("operator")}<Card title={m.check}><Findings {text} {tenant} /></Card>{/if}
           <Card title={m.definition}><Editor readonly label={m.definition} language="json" value={text} /></Card>
         </div>
-        <Card title={m.diagram}><Diagram {drawing} title={m.diagram} noteOf={({ note }) => withVariables(note, undefined)} /></Card>
+        <Card title={m.diagram}><Diagram {drawing} title={m.diagram} noteOf={(state) => waitNote(state) ?? state.note} /></Card>
       </div>
     {/snippet}
   </Load>

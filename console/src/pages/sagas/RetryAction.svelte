@@ -1,14 +1,23 @@
+<!-- @component Retries the selected sagas. Only the page of a single saga offers to override a rejection. -->
 <script lang="ts">
   import { cli, path, post } from "../../lib";
   import type { Saga } from "../../lib/api";
   import { Action } from "../../ui";
   import { m } from "./messages";
-  import { retryOperation } from "./status";
+  import { isUnbalanced, retryOperation } from "./status";
 
-  const { sagas, ondone }: { sagas: Saga[]; ondone?: () => void } = $props();
+  const { sagas, ondone }: { sagas: Saga[]; ondone: () => void } = $props();
 
   async function run() {
-    for (const saga of sagas) await post(path`/saga/v1/sagas/${saga.id}/${retryOperation(saga)}`);
+    const rejections: unknown[] = [];
+    for (const saga of sagas) {
+      await post(path`/saga/v1/sagas/${saga.id}/${retryOperation(saga)}`).catch((error) => {
+        if (!isUnbalanced(error)) throw error;
+        rejections.push(error);
+      });
+    }
+    // A rejected saga must not keep the others from being retried.
+    if (rejections.length) throw rejections[0];
   }
 </script>
 

@@ -1,26 +1,27 @@
 <script lang="ts">
   import {
-    cli,
     clock,
     common,
     fetched,
     formatDuration,
     formatRelative,
+    formatTime,
     formatValue,
     href,
     links,
     live,
     path,
-    post,
     stripBidi,
   } from "../../lib";
   import type { SagaDetails, SagaDrawing } from "../../lib/api";
-  import { Action, Badge, Card, Detail, Details, History, Icon, Load, Notice, Page, Tabs, Time } from "../../ui";
+  import { Badge, Card, Detail, Details, History, Icon, Load, Notice, Page, Tabs, Time } from "../../ui";
   import Diagram from "../../ui/diagram/Diagram.svelte";
   import { m } from "./messages";
-  import RetryAction from "./RetryAction.svelte";
-  import { isOpen, nextRetryMs, openTransfers, sagaStatus, stateStatus, withVariables } from "./status";
+  import OperationAction from "./OperationAction.svelte";
+  import SignalAction from "./SignalAction.svelte";
+  import { isOpen, nextRetryMs, openTransfers, retryOperation, sagaStatus, stateStatus, withVariables } from "./status";
   import Timeline from "./Timeline.svelte";
+  import { signalNames, waitNote } from "./waits";
 
   const { id }: { id: string } = $props();
 
@@ -31,6 +32,7 @@
   const currentState = $derived(saga?.history.at(-1)?.state ?? "");
   const isCompensating = $derived(saga?.compensation_status != null);
   const { debited, owed } = $derived(saga && isOpen(saga) ? openTransfers(saga, drawing.data) : {});
+  const signals = $derived(saga && isOpen(saga) ? signalNames(saga, drawing.data) : []);
   const tabs = [
     { id: "details", label: common.details },
     { id: "history", label: common.history },
@@ -41,7 +43,6 @@
     if (debited && owed) return m.notCredited(debited.amount, debited.account, owed.account);
     return saga?.retry ? m.callFailures(saga.retry.failures) : m.stuckAt(currentState);
   });
-  const operation = (verb: string) => ({ command: cli("saga", verb, id), run: () => post(`${base}/${verb}`) });
 </script>
 
 <Page title={id} copy crumbs={[{ label: m.title, href: href("sagas") }]}>
@@ -50,23 +51,25 @@
   {/snippet}
   {#snippet actions()}
     {#if saga?.trace}<a class="button" href={links.trace(saga.trace)}><Icon name="trace" size={14} />{m.viewTrace}</a>{/if}
+    {#if signals.length}<SignalAction {id} names={signals} primary={!saga?.stuck} />{/if}
     {#if saga?.stuck && saga.is_archived}
-      <Action label={m.reload} effect={m.reloadEffect} done={m.reloaded} {...operation("reload")} />
+      <OperationAction {id} verb="reload" label={m.reload} effect={m.reloadEffect} done={m.reloaded} />
     {:else if saga?.stuck}
-      <Action danger label={m.forget} effect={m.forgetEffect(id)} done={m.forgotten} {...operation("forget")} />
+      <OperationAction {id} verb="forget" danger label={m.forget} effect={m.forgetEffect(id)} done={m.forgotten} />
       {#if !isCompensating}
         {@const loss = owed ? m.neverReceives(owed.account, owed.amount) : ""}
         {@const refund = debited ? m.isRefunded(debited.amount, debited.account) : ""}
-        <Action danger label={m.skip} effect="{loss} {m.skipEffect(id, currentState)}" done={m.skippedStep} {...operation("skip")} />
-        <Action
+        <OperationAction {id} verb="skip" danger label={m.skip} effect="{loss} {m.skipEffect(id, currentState)}" done={m.skippedStep} />
+        <OperationAction
+          {id}
+          verb="compensate"
           danger
           label={m.compensate}
           effect="{refund} {m.compensateEffect(id, currentState)}"
           done={m.compensating}
-          {...operation("compensate")}
         />
       {/if}
-      <RetryAction sagas={[saga]} />
+      <OperationAction {id} verb={retryOperation(saga)} primary icon="refresh" label={m.retry} effect={m.retryEffect(1)} done={m.retried(1)} />
     {/if}
   {/snippet}
   <Load {resource}>
@@ -93,6 +96,12 @@
       {#if saga.trouble}<p class="small">{saga.trouble}</p>{/if}
     </Notice>
   {/if}
+  {#each saga.waits as { state, signal, deadline_ms }, index (index)}
+    <Notice>
+      <strong>{stripBidi(m.waitsFor(state, signal))}</strong>
+      <span aria-live="off">{stripBidi(m.deadlineAt(formatTime(deadline_ms), formatRelative(deadline_ms, clock.now)))}</span>
+    </Notice>
+  {/each}
   <Card>
     <Details>
       <Detail label={m.machine}><a href={links.machine(saga.machine, saga.tenant)}>{saga.machine}</a></Detail>
@@ -102,11 +111,12 @@
         label={common.duration}
         value={formatDuration(Math.max(0, ((!isOpen(saga) && saga.ended_ms) || clock.now) - saga.started_ms))}
       />
+      {#if saga.kept_signals.length}<Detail label={m.keptSignals} value={saga.kept_signals.join(", ")} />{/if}
     </Details>
   </Card>
   <div class="columns">
     <div class="stack">
-      <Timeline {saga} />
+      <Timeline {saga} drawing={drawing.data} />
       <Card title={m.variables}>
         <dl>
           {#each Object.entries(saga.variables) as [name, value] (name)}
@@ -122,7 +132,12 @@
     <Card title={m.diagram}>
       <Load resource={drawing}>
         {#snippet children(loaded)}
-          <Diagram drawing={loaded} title={m.diagram} statusOf={(state) => stateStatus(saga, state)} noteOf={({ note }) => withVariables(note, saga)} />
+          <Diagram
+            drawing={loaded}
+            title={m.diagram}
+            statusOf={(state) => stateStatus(saga, state)}
+            noteOf={(state) => waitNote(state, saga) ?? withVariables(state.note, saga)}
+          />
         {/snippet}
       </Load>
     </Card>

@@ -7,7 +7,7 @@
   import RetryAction from "./RetryAction.svelte";
   import { executionStatus, isOpen, nextRetryMs, sagaStatus } from "./status";
 
-  /** `recent`, or the name of a filter of the list route: `stuck`, `retrying` or `ended`. */
+  /** `recent`, or the name of a filter of the list route: `stuck`, `retrying`, `waiting` or `ended`. */
   const props: { selection: string } = $props();
   const selection = untrack(() => props.selection);
 
@@ -30,8 +30,10 @@
     { title: common.status, value: (saga) => sagaStatus(saga)[1] },
     { title: m.started, value: (saga) => formatTime(saga.started_ms) },
     { title: common.duration, numeric: true },
-    { title: m.nextRetry },
+    { title: selection === "waiting" ? m.deadline : m.nextRetry },
   ];
+  const nextEventMs = (saga: Saga) =>
+    selection === "waiting" ? Math.min(...saga.waits.map(({ deadline_ms }) => deadline_ms)) : nextRetryMs(saga);
   const duration = (saga: Saga) =>
     isOpen(saga) ? formatAge(clock.now - saga.started_ms) : formatDuration(saga.ended_ms && saga.ended_ms - saga.started_ms);
 </script>
@@ -62,10 +64,13 @@
     </td>
     <td><span class="truncate">{saga.machine}</span></td>
     <td class="muted"><span class="truncate short">{saga.business_key ?? DASH}</span></td>
-    <td><Badge {tone}>{label}</Badge></td>
+    <td>
+      <Badge {tone}>{label}</Badge>
+      {#if saga.waits.length}<span class="truncate muted small short">{saga.waits.map(({ signal }) => signal).join(", ")}</span>{/if}
+    </td>
     <td><Time ms={saga.started_ms} /></td>
     <td class="num">{duration(saga)}</td>
-    <td><Time ms={nextRetryMs(saga)} relative /></td>
+    <td><Time ms={nextEventMs(saga)} relative /></td>
   {/snippet}
 </Table>
 

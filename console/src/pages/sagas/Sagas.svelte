@@ -15,6 +15,7 @@
     { id: "recent", label: m.recent, count: stuck.data?.living },
     { id: "stuck", label: m.stuck, count: stuck.data?.total },
     { id: "retrying", label: m.retryingTab },
+    { id: "waiting", label: m.waitingTab },
     { id: "ended", label: m.archive },
     { id: "machines", label: m.machines },
   ]);

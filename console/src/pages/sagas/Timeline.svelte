@@ -1,19 +1,22 @@
 <!-- @component The executed steps of a saga on a time axis, with their input, output and attempts. -->
 <script lang="ts">
   import { clock, formatDuration, formatValue } from "../../lib";
-  import type { SagaDetails, SagaStep } from "../../lib/api";
+  import type { SagaDetails, SagaDrawing, SagaStep } from "../../lib/api";
   import { Badge, Card, Time } from "../../ui";
   import { m } from "./messages";
-  import { executionStatus, isOpen } from "./status";
+  import { isOpen, stepStatus } from "./status";
 
-  const { saga }: { saga: SagaDetails } = $props();
+  const { saga, drawing }: { saga: SagaDetails; drawing: SagaDrawing | undefined } = $props();
+
+  const kinds = $derived(new Map(drawing?.states.map(({ name, kind }) => [name, kind])));
 
   // Consecutive attempts of a state that failed with the same error are merged into one line.
   const steps = $derived.by(() => {
     const merged: (SagaStep & { attempts: number })[] = [];
     for (const step of saga.history) {
       const last = merged.at(-1);
-      if (last?.state === step.state && last.status !== "SU" && last.exception?.message === step.exception?.message) {
+      const isAttempt = kinds.get(step.state) !== "wait";
+      if (isAttempt && last?.state === step.state && last.status !== "SU" && last.exception?.message === step.exception?.message) {
         Object.assign(last, step, { id: last.id, started_ms: last.started_ms, attempts: last.attempts + 1 });
       } else {
         merged.push({ ...step, attempts: 1 });
@@ -28,7 +31,7 @@
 <Card title={m.timeline}>
   <div>
     {#each steps as step, index (step.id)}
-      {@const [tone, label] = executionStatus(step.status)}
+      {@const [tone, label] = stepStatus(saga, step, kinds.get(step.state))}
       {@const left = Math.min(99, percent(step.started_ms))}
       {@const isLastFailure = index === steps.length - 1 && !!step.exception}
       <details open={isLastFailure}>

@@ -1,9 +1,10 @@
 // The status of sagas and their steps, and the money that an unfinished saga has moved.
 
-import { formatValue, stripBidi } from "../../lib";
-import type { DrawnState, Saga, SagaDetails, SagaDrawing } from "../../lib/api";
+import { formatValue, RequestError, stripBidi } from "../../lib";
+import type { DrawnState, Saga, SagaDetails, SagaDrawing, SagaStep } from "../../lib/api";
 import type { Tone } from "../../ui";
 import { m } from "./messages";
+import { currentWait } from "./waits";
 
 export type Status = [Tone, string];
 
@@ -11,6 +12,9 @@ export const isOpen = (saga: Saga) => (saga.is_running || saga.stuck) && !saga.i
 export const nextRetryMs = (saga: Saga) => saga.recovers_ms ?? saga.retry?.due_ms;
 /** Once compensation has started, a retry continues the compensation. */
 export const retryOperation = (saga: Saga) => (saga.compensation_status === null ? "forward" : "compensate");
+/** Returns true if the override would apply a rejected command. The messages of other conflicts do not name it. */
+export const isUnbalanced = (error: unknown) =>
+  error instanceof RequestError && error.status === 409 && error.message.includes("allow_unbalanced");
 
 /** Translates Seata's `SU`, `FA`, `UN`, `SK` and `RU`. */
 export function executionStatus(code: string): Status {
@@ -23,7 +27,17 @@ export function executionStatus(code: string): Status {
   return known[code] ?? ["warn", m.unknown];
 }
 
+/** Returns the status of an executed step. `kind` is that of its state in the diagram. */
+export function stepStatus(saga: Saga, step: SagaStep, kind: string | undefined): Status {
+  if (kind === "wait" && step.status === "SK") return ["neutral", m.deadlinePassed];
+  if (step.status === "RU" && currentWait(saga, step.state)) return ["info", m.waiting];
+  // A payment that a later signal settles is UN although its call has succeeded.
+  if (step.status === "UN" && !step.exception && saga.waits.length) return ["info", m.pending];
+  return executionStatus(step.status);
+}
+
 export function sagaStatus(saga: Saga): Status {
+  if (saga.waits.length && !saga.retry) return ["info", m.waiting];
   if (saga.recovers_ms !== null) return ["warn", m.retrying];
   if (saga.stuck) return saga.is_archived ? ["neutral", m.abandoned] : ["bad", m.manual];
   if (saga.retry) return ["warn", m.retrying];
@@ -34,12 +48,14 @@ export function sagaStatus(saga: Saga): Status {
 
 /** Returns the status of a state in the diagram, or undefined if it was not executed. A state and its compensation share one box. */
 export function stateStatus(saga: SagaDetails, state: DrawnState): Status | undefined {
-  const current = saga.history.at(-1)?.state;
+  if (currentWait(saga, state.name)) return ["info", m.waiting];
+  // While one branch of a fork waits, the last step may belong to another branch that has finished.
+  const current = saga.waits.length && !saga.retry ? undefined : saga.history.at(-1)?.state;
   if (isOpen(saga) && (state.name === current || state.undo === current)) return sagaStatus(saga);
   const steps = saga.history.filter((step) => step.state === state.name);
   if (steps.some((step) => step.compensation_status === "SU")) return ["neutral", m.compensated];
   const last = steps.at(-1);
-  return last && executionStatus(last.status);
+  return last && stepStatus(saga, last, state.kind);
 }
 
 /** Replaces references such as `$.[amount]` with the saga's variables. */

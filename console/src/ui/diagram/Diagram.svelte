@@ -11,6 +11,7 @@
     title: string;
     /** Returns the colour and the label of a state's status. */
     statusOf?: (state: DrawnState) => readonly [Tone, string] | undefined;
+    /** Returns the lines below a state's name. */
     noteOf?: (state: DrawnState) => string;
   }
   const { drawing, title, statusOf, noteOf = (state) => state.note }: Props = $props();
@@ -52,7 +53,9 @@
             <strong class="truncate">{state.name}</strong>
             {#if label}<span class="push status">{label}</span>{/if}
           </span>
-          {#if isTask(state) && note}<span class="truncate muted">{note}</span>{/if}
+          {#if isTask(state) && note}
+            {#each note.split("\n", 2) as line, index (index)}<span class="truncate muted">{line}</span>{/each}
+          {/if}
           {#if state.undo}<span class="truncate muted">↶ {state.undo}</span>{/if}
         </li>
       {/each}
@@ -78,6 +81,7 @@
   .row { max-width: 100%; }
   .task { justify-items: stretch; border-radius: 9px; }
   [data-kind="choice"], [data-kind="fork"] { border-radius: 3px; border-style: dashed; }
+  [data-kind="wait"] { border-style: double; border-width: 4px; }
   [data-kind="success"] { color: var(--good); }
   [data-kind="failure"] { color: var(--bad); }
   strong { font-size: 13px; }

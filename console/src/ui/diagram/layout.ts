@@ -18,9 +18,11 @@ export interface Layout {
   arrows: { path: string; when: string; label: string; at: Point }[];
 }
 
-export const isTask = ({ kind }: DrawnState) => kind === "task" || kind === "machine";
+export const isTask = ({ kind }: DrawnState) => kind === "task" || kind === "machine" || kind === "wait";
 
 function sizeOf(state: DrawnState) {
+  // The note of a Wait state has two lines.
+  if (state.kind === "wait") return { width: 232, height: 78 };
   return isTask(state) ? { width: 232, height: 42 + (state.note ? 18 : 0) + (state.undo ? 18 : 0) } : { width: 150, height: 34 };
 }
 
