@@ -138,6 +138,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} stored saga definitions can lose money"
+      - alert: DiwanSagaIdsForgottenEarly
+        expr: diwan_saga_remember_shortened > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} forgets the IDs of finished sagas early, so a repeated start can run twice"
       - alert: DiwanMessagesLost
         expr: increase(diwan_mq_lost_total[10m]) > 0
         labels: { severity: critical }
