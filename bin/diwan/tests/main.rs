@@ -68,6 +68,7 @@ mod saga;
 mod saga_bindings;
 mod saga_http;
 mod saga_money;
+mod saga_signals;
 mod server;
 mod slow_disk;
 mod standby;

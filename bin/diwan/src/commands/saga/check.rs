@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use diwan_core_terminal::format_count;
-use diwan_service_saga::check::{Finding, Severity, Source, check_with};
+use diwan_service_saga::check::{Finding, Severity, Source, advice, check_with};
 use diwan_service_saga::failure::Superclasses;
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ pub(crate) struct CheckArguments {
     /// Saga definitions in Seata's JSON or in the format of its designer
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
-    /// Treat warnings as errors, also for definitions that move no money
+    /// Treat warnings as errors, also for definitions that move no money; advice stays a warning
     #[arg(long)]
     strict: bool,
     /// The node's saga.types_file, which has the superclasses of the application's exceptions
@@ -54,7 +54,8 @@ pub(super) fn check_definitions(arguments: &CheckArguments) -> crate::Result<Exi
 
     let files = arguments.files.iter().zip(&contents);
     let sources: Vec<Source<'_>> = files.map(|(file, text)| Source { file, text }).collect();
-    let findings = check_with(&sources, arguments.strict, &superclasses);
+    let mut findings = check_with(&sources, arguments.strict, &superclasses);
+    findings.extend(advice(&sources, &superclasses));
 
     if arguments.json {
         println!(

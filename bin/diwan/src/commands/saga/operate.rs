@@ -1,10 +1,12 @@
 //! The `diwan saga` commands that send requests to a node.
 
 use clap::{Args, Subcommand};
+use diwan_core_terminal::time::format_time;
 use diwan_core_terminal::{TableCell as _, columns};
-use diwan_wire_admin::saga::{MachineList, SagaDetails, SagaList, SagaQuery, TenantQuery};
+use diwan_wire_admin::saga::{MachineList, SagaDetails, SagaList, SagaQuery, SagaWait};
 use serde_json::Value;
 
+use super::put::Put;
 use crate::Result;
 use crate::api::Api;
 use crate::options::{Filter, with_default, with_help};
@@ -22,8 +24,11 @@ pub(super) struct List {
     /// List only sagas that are running
     #[arg(long)]
     running: bool,
+    /// List only sagas that wait for a signal
+    #[arg(long)]
+    waiting: bool,
     /// List finished sagas from this node's archive instead
-    #[arg(long, alias = "ended", conflicts_with_all = ["stuck", "running"])]
+    #[arg(long, alias = "ended", conflicts_with_all = ["stuck", "running", "waiting"])]
     finished: bool,
     #[command(flatten)]
     filter: Filter,
@@ -34,6 +39,7 @@ impl List {
         let Self {
             stuck,
             running,
+            waiting,
             finished,
             filter,
         } = self;
@@ -43,6 +49,7 @@ impl List {
             stuck,
             running,
             retrying: false,
+            waiting,
             ended: finished,
         };
         api.get(&["sagas"])
@@ -56,17 +63,8 @@ impl List {
 pub(super) enum Definition {
     /// List the latest version of each saga definition
     List(Filter),
-    /// Store a saga definition; running sagas keep the version with which they started
+    /// Store a saga definition and print the checker's findings; running sagas keep the version with which they started
     Put(Put),
-}
-
-#[derive(Args)]
-pub(super) struct Put {
-    /// Saga definition in Seata's state language
-    file: String,
-    /// Seata tenant ID of the definition
-    #[arg(long, alias = "namespace")]
-    tenant: Option<String>,
 }
 
 impl Definition {
@@ -76,16 +74,7 @@ impl Definition {
                 .get(&["machines"])
                 .query(&filter.query())
                 .print(format_definitions),
-            Self::Put(Put { file, tenant }) => {
-                let text = super::read_definition(&file)?;
-                // Loading it here gives errors the name of the file.
-                let name = diwan_service_saga::lang::load_named(Some(&file), &text)?.name;
-                let query = TenantQuery {
-                    tenant: tenant.unwrap_or_default(),
-                };
-                let request = api.post(&["machines"]).query(&query).body(text);
-                request.print_confirmation(format!("Stored saga definition {name}."))
-            }
+            Self::Put(put) => put.run(api),
         }
     }
 }
@@ -120,6 +109,16 @@ fn format_status(status: &str, compensation: Option<&str>) -> String {
     }
 }
 
+/// Formats each wait as `approve in Approval until 2027-01-04T12:00:00Z`, or returns `None`.
+fn format_waits(waits: &[SagaWait]) -> Option<String> {
+    let format_wait = |wait: &SagaWait| {
+        let deadline = format_time(wait.deadline_ms);
+        format!("{} in {} until {deadline}", wait.signal, wait.state)
+    };
+    let waits: Vec<String> = waits.iter().map(format_wait).collect();
+    (!waits.is_empty()).then(|| waits.join(", "))
+}
+
 fn format_sagas(list: SagaList) -> String {
     if list.sagas.is_empty() {
         return "no sagas\n".into();
@@ -127,25 +126,33 @@ fn format_sagas(list: SagaList) -> String {
     columns!(for entry in list.sagas;
         "SAGA" => entry.id, "DEFINITION" => entry.machine,
         "STATUS" => format_status(&entry.status, entry.compensation_status.as_deref()),
-        "STATES" => entry.states, "ATTEMPTS" => entry.tries, "LAST ERROR" => entry.trouble)
+        "STATES" => entry.states, "ATTEMPTS" => entry.tries,
+        "WAITS FOR" => format_waits(&entry.waits), "LAST ERROR" => entry.trouble)
 }
 
 pub(super) fn format_saga_details(details: SagaDetails) -> String {
     let saga = details.summary;
     let outcome = format_status(&saga.status, saga.compensation_status.as_deref());
-    let fields = [
+    let mut fields = vec![
         ("id", saga.id),
         ("definition", saga.machine),
         ("business key", saga.business_key.cell()),
         ("attempts", saga.tries.cell()),
         ("last error", saga.trouble.cell()),
         ("status", outcome),
-        ("variables", Value::from(details.variables).to_string()),
     ];
+    if let Some(waits) = format_waits(&saga.waits) {
+        fields.push(("waits for", waits));
+    }
+    if !details.kept_signals.is_empty() {
+        fields.push(("kept signals", details.kept_signals.join(", ")));
+    }
+    fields.push(("variables", Value::from(details.variables).to_string()));
 
-    let mut text = fields
-        .map(|(name, value)| format!("{name:13} {value}\n"))
-        .concat();
+    let lines = fields
+        .iter()
+        .map(|(name, value)| format!("{name:13} {value}\n"));
+    let mut text: String = lines.collect();
 
     if !details.history.is_empty() {
         text += &columns!(for step in details.history;
