@@ -86,6 +86,7 @@ fn run_definition(text: &str) {
 pub fn seeds() -> Vec<Vec<u8>> {
     let machines = [
         include_str!("../tests/data/safe/asks.json"),
+        include_str!("../tests/data/safe/callback.json"),
         include_str!("../tests/data/safe/catch.json"),
         include_str!("../tests/data/safe/cel.json"),
         include_str!("../tests/data/safe/choice.json"),

@@ -138,6 +138,28 @@ fn the_override_applies_a_rejected_command() {
 }
 
 #[test]
+fn a_forced_compensation_omits_a_credit_that_has_none() {
+    let failing = [("credit", UNKNOWN), ("refund", UNKNOWN)];
+    let (mut harness, failures) = run_transfer(None, &failing);
+    let compensate = command("compensate", json!({}));
+    harness
+        .execute(Request::AllowUnbalanced(compensate))
+        .unwrap();
+
+    failures.borrow_mut().remove("refund");
+    harness.advance_to(1_000);
+    let history = [
+        "A SU/SU",
+        "Convert SU",
+        "Check SU",
+        "Credit UN",
+        "Refund UN",
+        "Refund SU",
+    ];
+    harness.assert_history("UN/SU", &history);
+}
+
+#[test]
 fn only_variables_on_which_no_transfer_depends_can_be_changed() {
     for (failing, params, is_allowed) in [
         (

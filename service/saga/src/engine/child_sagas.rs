@@ -169,8 +169,11 @@ impl Sagas {
             return self.notify_parent_if_unchanged(parent, record, child, Some(Err(rejection)));
         }
 
+        let is_forced = self
+            .saga(parent)
+            .is_some_and(|parent| parent.is_compensation_forced);
         let outcome = self.with_step_and_children(child, false, |step, _| {
-            let flow = step.compensate(params)?;
+            let flow = step.compensate(params, is_forced)?;
             let is_unchanged = flow == Flow::Wait && !step.saga.is_running;
             step.run_until_blocked(flow);
             Ok(is_unchanged)

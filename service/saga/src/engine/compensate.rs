@@ -85,7 +85,7 @@ impl Step<'_> {
 
             match task.compensate {
                 Some(_) => records.push(number),
-                None if task.is_for_update => {
+                None if task.is_for_update && !self.saga.is_compensation_forced => {
                     return Err(MissingCompensation {
                         saga: self.saga.id.to_string(),
                         machine: self.machine.name.to_string(),

@@ -158,7 +158,9 @@ impl Sagas {
             }
             Command::Compensate { saga, params } => {
                 let key = target_of(self, &saga, OperatorCommand::Compensate, &params)?;
-                self.apply_manual_operation(key, |step, _| step.compensate(params))?
+                self.apply_manual_operation(key, |step, _| {
+                    step.compensate(params, options.allows_unbalanced)
+                })?
             }
             Command::Forget { saga } => {
                 let key = target_of(self, &saga, OperatorCommand::Forget, &Map::new())?;

@@ -95,8 +95,12 @@ impl Step<'_> {
         })
     }
 
-    /// Starts compensating the saga.
-    pub fn compensate(&mut self, params: Map<String, Value>) -> Result<Flow, Refused> {
+    /// Starts compensating the saga. A forced compensation stays forced when it is repeated.
+    pub fn compensate(
+        &mut self,
+        params: Map<String, Value>,
+        is_forced: bool,
+    ) -> Result<Flow, Refused> {
         if self.saga.compensation == Some(Status::Succeeded) {
             return Ok(Flow::Wait);
         }
@@ -107,6 +111,7 @@ impl Step<'_> {
             self.abandon_calls();
         }
         self.start_new_run(params, Operation::Compensate);
+        self.saga.is_compensation_forced |= is_forced;
         Ok(self.trigger_compensation(None))
     }
 
@@ -121,6 +126,7 @@ impl Step<'_> {
         saga.is_running = true;
         saga.thrown = false;
         saga.is_forgotten = false;
+        saga.is_compensation_forced &= operation == Operation::Compensate;
         saga.ended_ms = None;
         saga.leaves_ms = None;
     }

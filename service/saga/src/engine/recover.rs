@@ -102,7 +102,7 @@ impl Step<'_> {
         let attempt = if is_forward {
             self.resume_forward(Map::new(), false, child_compensation)
         } else {
-            self.compensate(Map::new())
+            self.compensate(Map::new(), false)
         };
 
         match attempt {
@@ -149,6 +149,6 @@ impl Step<'_> {
             let message = format!("saga [{}] has timed out", self.saga.id);
             self.saga.exception = Some(Exception::from_engine(Code::Timeout, message).into());
         }
-        self.compensate(Map::new()).unwrap_or(Flow::Wait)
+        self.compensate(Map::new(), false).unwrap_or(Flow::Wait)
     }
 }

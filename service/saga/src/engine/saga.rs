@@ -89,6 +89,9 @@ pub struct Saga {
     /// Whether an operator has closed the saga before it had finished.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_forgotten: bool,
+    /// Whether an operator has forced a compensation, which then omits the steps that have none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_compensation_forced: bool,
 }
 
 /// Scheduled automatic recovery of an unsuccessful saga.

@@ -257,6 +257,7 @@ impl Sagas {
             input_hash,
             mailbox: None,
             is_forgotten: false,
+            is_compensation_forced: false,
         };
 
         self.slots.put(Box::new(saga));
