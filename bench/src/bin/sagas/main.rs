@@ -5,6 +5,10 @@
 //! `sagas --data DIR [--in-flight 1024] [--seconds 5] [--rounds 3]` prints one JSON line per round.
 //! For one saga in a thousand, it asserts that the disk was synced before each call. This checks
 //! that a participant is called only after the intent to call it is durable.
+//!
+//! With `--waiting N` or `--remembered N`, it prints the figures of [`memory`] instead.
+
+mod memory;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +22,8 @@ use diwan_service_saga::host::{self, Host, Invoker, Promise, Proposer, Shared, S
 use diwan_storage_raft::{Configuration, PeerId};
 use diwan_storage_runtime::{GroupOptions, NodeHandle, NodeOptions};
 use serde_json::{Map, Value, json};
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 const GROUP: &str = "saga";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,6 +44,12 @@ struct Arguments {
     /// Number of rounds
     #[arg(long, default_value_t = 3)]
     rounds: u32,
+    /// Measure this number of sagas that wait for a signal
+    #[arg(long)]
+    waiting: Option<u64>,
+    /// Measure this number of finished sagas that are remembered
+    #[arg(long, conflicts_with = "waiting")]
+    remembered: Option<u64>,
     /// Peer ID of the node. No other node connects to it
     #[arg(long, default_value = "127.0.0.1:18799")]
     node: PeerId,
@@ -157,8 +169,13 @@ fn cpu_seconds() -> f64 {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), BoxError> {
     let arguments = Arguments::parse();
+    if let Some(count) = arguments.remembered {
+        println!("{}", memory::measure_remembered(count)?);
+        return Ok(());
+    }
+
     let config = Config {
         // Finished sagas can be queried for a short time, as on a real node.
         retention_ms: 200,
@@ -170,21 +187,43 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let replica = shared.clone();
     let members = Configuration::of(vec![arguments.node.clone()]);
     let group = GroupOptions::new(GROUP, members, move || replica.machine());
-    let options = NodeOptions::new(arguments.node, arguments.data);
+    let options = NodeOptions::new(arguments.node.clone(), arguments.data.clone());
     let node = diwan_storage_runtime::start(options, vec![group])?;
 
-    let participants = Arc::new(Participants {
-        node: node.clone(),
-        sync_counts: (0..64).map(|_| AtomicU64::new(0)).collect(),
-        checked_calls: AtomicU64::new(0),
-    });
-    let host = host::start(host::Options {
-        shared,
-        signals,
-        propose: proposer(node.clone()),
-        invoker: Arc::new(ParticipantInvoker(participants.clone())),
-    });
+    let start_host = |invoker| {
+        host::start(host::Options {
+            shared,
+            signals,
+            propose: proposer(node.clone()),
+            invoker,
+        })
+    };
 
+    if let Some(count) = arguments.waiting {
+        let participants = Arc::<memory::PaymentParticipants>::default();
+        let host = start_host(participants.clone());
+        let report = memory::measure_waiting(&host, participants, count, arguments.in_flight);
+        println!("{}", report.await?);
+    } else {
+        let participants = Arc::new(Participants {
+            node: node.clone(),
+            sync_counts: (0..64).map(|_| AtomicU64::new(0)).collect(),
+            checked_calls: AtomicU64::new(0),
+        });
+        let host = start_host(Arc::new(ParticipantInvoker(participants.clone())));
+        measure_throughput(&host, participants, &arguments).await?;
+    }
+
+    node.stop().await;
+    Ok(())
+}
+
+async fn measure_throughput(
+    host: &Host,
+    participants: Arc<Participants>,
+    arguments: &Arguments,
+) -> Result<(), BoxError> {
+    let node = &participants.node;
     host.define(String::new(), three_step_definition().to_string())
         .await?;
 
@@ -193,7 +232,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let finished = Arc::new(AtomicU64::new(0));
         let started = Instant::now();
         let cpu_before_s = cpu_seconds();
-        let syncs_before = sync_count(&node).await;
+        let syncs_before = sync_count(node).await;
         let deadline = started + Duration::from_secs(arguments.seconds);
 
         // Each worker runs one saga after the other until the deadline.
@@ -222,12 +261,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             "mode": "durable-sagas", "steps": 3, "in_flight": arguments.in_flight,
             "sagas_per_s": (finished / seconds).round(),
             "cpu_us": ((cpu_seconds() - cpu_before_s) * 1e6 / finished * 10.0).round() / 10.0,
-            "syncs_per_s": ((sync_count(&node).await - syncs_before) as f64 / seconds).round(),
+            "syncs_per_s": ((sync_count(node).await - syncs_before) as f64 / seconds).round(),
             "calls_asserted": participants.checked_calls.swap(0, Relaxed),
         });
         println!("{report}");
     }
 
-    node.stop().await;
     Ok(())
 }
