@@ -76,8 +76,8 @@ impl Client {
     /// # Errors
     /// [`SagaError::InvalidAddress`] if there is no address, or if one is malformed or has a path.
     pub fn new(nodes: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, SagaError> {
-        let nodes = nodes.into_iter().map(|node| parse_address(node.as_ref()));
-        let nodes = nodes.collect::<Result<Arc<[Origin]>, _>>()?;
+        let parsed = nodes.into_iter().map(|node| parse_address(node.as_ref()));
+        let nodes = parsed.collect::<Result<Arc<[Origin]>, _>>()?;
         if nodes.is_empty() {
             return Err(SagaError::InvalidAddress("the list is empty".to_owned()));
         }
@@ -125,7 +125,7 @@ impl Client {
     /// # Errors
     /// [`SagaError::Conflict`] if the definition does not load.
     pub async fn define(&self, definition: &str) -> Result<(), SagaError> {
-        let path = format!("/saga/v1/machines?tenant={}", encode(&self.tenant));
+        let path = format!("/saga/v1/machines?tenant={}", percent_encode(&self.tenant));
         let request = Request::new(Method::POST, path, definition.as_bytes().to_vec());
         self.send(request).await.map(drop)
     }
@@ -160,7 +160,7 @@ impl Client {
     /// # Errors
     /// The request is denied, or no node is available.
     pub async fn get(&self, id: &str) -> Result<Option<Saga>, SagaError> {
-        let path = format!("/saga/v1/sagas/{}", encode(id));
+        let path = format!("/saga/v1/sagas/{}", percent_encode(id));
         match self.send(Request::new(Method::GET, path, Vec::new())).await {
             Ok(body) => from_json(&body).map(Some),
             Err(SagaError::NotFound(_)) => Ok(None),
@@ -205,9 +205,9 @@ impl Client {
     ) -> Result<SignalOutcome, SagaError> {
         let path = format!(
             "/saga/v1/sagas/{}/signals/{}?by={name_kind}&tenant={}",
-            encode(saga),
-            encode(signal),
-            encode(&self.tenant)
+            percent_encode(saga),
+            percent_encode(signal),
+            percent_encode(&self.tenant)
         );
         let response = self.send(Request::new(Method::POST, path, body)).await?;
         from_json(&response).map(|receipt: SignalReceipt| receipt.outcome)
@@ -319,7 +319,7 @@ fn parse_address(address: &str) -> Result<Origin, SagaError> {
 }
 
 /// Encodes a path segment or the value of a query parameter.
-fn encode(text: &str) -> PercentEncode<'_> {
+fn percent_encode(text: &str) -> PercentEncode<'_> {
     const ESCAPED: &percent_encoding::AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
     utf8_percent_encode(text, ESCAPED)
 }

@@ -89,8 +89,8 @@ fn format_findings(file: &str, findings: &[SagaFinding]) -> String {
             message,
             ..
         } = finding;
-        let position = finding.line.zip(finding.column);
-        let position = position.map_or(String::new(), |(line, column)| format!(":{line}:{column}"));
+        let start = finding.line.zip(finding.column);
+        let position = start.map_or(String::new(), |(line, column)| format!(":{line}:{column}"));
 
         let _ = writeln!(text, "{file}{position}: {severity}[{rule}]: {message}");
         if !finding.path.is_empty() {

@@ -26,23 +26,26 @@ pub(super) struct Signal {
 
 impl Signal {
     pub(super) fn run(self, api: Api<'_>) -> Result {
-        let (id, name) = (&self.id, &self.name);
+        let id = &self.id;
+        let name = &self.name;
         let query = SagaSignalQuery {
             by: self.business_key.then_some(SagaNameKind::BusinessKey),
             tenant: self.tenant.unwrap_or_default(),
         };
 
         let request = api.post(&["sagas", id, "signals", name]).query(&query);
-        let request = request.body(self.value.unwrap_or_default());
-        request.print(|SagaSignalReceipt { outcome }| match outcome {
-            SagaSignalOutcome::Delivered => format!("Delivered signal {name} to saga {id}.\n"),
-            SagaSignalOutcome::Kept => {
-                format!("Kept signal {name} until saga {id} waits for it.\n")
-            }
-            SagaSignalOutcome::Repeated => {
-                format!("Saga {id} has already accepted signal {name} with this value.\n")
-            }
-        })
+        let value = self.value.unwrap_or_default();
+        request
+            .body(value)
+            .print(|SagaSignalReceipt { outcome }| match outcome {
+                SagaSignalOutcome::Delivered => format!("Delivered signal {name} to saga {id}.\n"),
+                SagaSignalOutcome::Kept => {
+                    format!("Kept signal {name} until saga {id} waits for it.\n")
+                }
+                SagaSignalOutcome::Repeated => {
+                    format!("Saga {id} has already accepted signal {name} with this value.\n")
+                }
+            })
     }
 }
 
