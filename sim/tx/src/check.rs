@@ -1,7 +1,9 @@
-//! Invariants checked after all transfers have finished.
+//! Invariants checked while the transfers run, and after all of them have finished.
+
+use std::sync::Arc;
 
 use diwan_app_tx::fence::FenceStatus;
-use diwan_service_saga::engine::Status;
+use diwan_service_saga::engine::{Saga, Sagas, Status};
 use diwan_sim_cluster::BoxError;
 
 use crate::bank::Side;
@@ -9,7 +11,53 @@ use crate::requests::{branch_key, step_key};
 use crate::simulation::{Simulation, Transfer, TransferMode};
 use crate::tcc::TccProgress;
 
+const DESCRIBED_STATES_MAX: usize = 20;
+
 impl Simulation {
+    /// Records the leader's sagas, and checks that none of them runs for a second time. The banks
+    /// cannot detect that, because their fence is keyed by the saga's ID.
+    pub(crate) fn observe_sagas(&mut self) {
+        let Some(sagas) = self.sagas.leader_state() else {
+            return;
+        };
+
+        for saga in sagas.lock().iter() {
+            let observed = self.observed_sagas.get(&saga.id);
+            if observed.is_some_and(|observed| observed.key != saga.key) {
+                self.violation = Some(format!("saga {} was executed twice", saga.id));
+            }
+            if observed != Some(saga) {
+                self.observed_sagas
+                    .insert(Arc::clone(&saga.id), saga.clone());
+            }
+        }
+    }
+
+    /// Checks that each saga whose payee has been credited has all its debits in effect.
+    pub(crate) fn check_credits_are_covered(&mut self) {
+        let uncovered = self.transfers.iter().find(|transfer| {
+            let TransferMode::Saga(machine) = transfer.mode else {
+                return false;
+            };
+            let mut payers = transfer.payers(machine).into_iter();
+            self.is_in_effect(transfer, (Side::Credit, transfer.to))
+                && !payers.all(|payer| self.is_in_effect(transfer, payer))
+        });
+
+        if let Some(transfer) = uncovered {
+            let id = &transfer.id;
+            self.violation = Some(format!(
+                "transfer {id}: the payee is credited without a debit"
+            ));
+        }
+    }
+
+    /// Returns whether a step of a saga was executed and not compensated.
+    fn is_in_effect(&self, transfer: &Transfer, (side, account): (Side, usize)) -> bool {
+        let key = step_key(&transfer.id, side, account).ok();
+        key.and_then(|key| self.banks.fence_status(&key)) == Some(FenceStatus::Tried)
+    }
+
     /// Describes the unfinished sagas and transactions, for diagnostics.
     pub(crate) fn describe_unfinished(&self) -> String {
         let mut descriptions = Vec::new();
@@ -19,8 +67,12 @@ impl Simulation {
             let unfinished = unfinished.filter(|saga| saga.is_running || saga.recovery.is_some());
             descriptions.extend(unfinished.map(|saga| {
                 format!(
-                    "saga {} is {:?}/{:?}, recovered by {:?}",
-                    saga.id, saga.status, saga.compensation, saga.recovery
+                    "saga {} is {:?}/{:?}, recovered by {:?}: {}",
+                    saga.id,
+                    saga.status,
+                    saga.compensation,
+                    saga.recovery,
+                    describe_history(saga, &sagas)
                 )
             }));
         }
@@ -81,15 +133,9 @@ impl Simulation {
     /// Checks that the status of a saga matches the banks. Returns the name of the counter for its
     /// outcome.
     fn check_saga(&self, transfer: &Transfer, machine: &str) -> Result<&'static str, BoxError> {
-        let fence_status = |(side, account): (Side, usize)| {
-            let key = step_key(&transfer.id, side, account).ok();
-            key.and_then(|key| self.banks.fence_status(&key))
-        };
-
-        // A step that was executed and not compensated has the fence status `Tried`.
-        let is_credited = fence_status((Side::Credit, transfer.to)) == Some(FenceStatus::Tried);
+        let is_credited = self.is_in_effect(transfer, (Side::Credit, transfer.to));
         let payers = transfer.payers(machine).into_iter();
-        let debited = payers.filter(|payer| fence_status(*payer) == Some(FenceStatus::Tried));
+        let debited = payers.filter(|payer| self.is_in_effect(transfer, *payer));
         let debited = debited.count();
         let is_fully_applied = debited == transfer.payers(machine).len() && is_credited;
         let is_not_applied = debited == 0 && !is_credited;
@@ -98,30 +144,25 @@ impl Simulation {
             return Err("the saga group has no leader".into());
         };
         let sagas = sagas.lock();
-        let Some(saga) = sagas.get(&transfer.id) else {
+        let Some(saga) = self.observed_sagas.get(transfer.id.as_str()) else {
             return Err("saga not found".into());
         };
+        // Only `forget` removes a saga that awaits recovery.
+        let is_forgotten = saga.recovery.is_some();
 
         match (saga.status, saga.compensation) {
             (Status::Succeeded, None) if is_fully_applied => Ok("sagas done"),
+            (Status::Succeeded, Some(Status::Failed | Status::Unknown)) if is_fully_applied => {
+                Ok("sagas done after a rejected compensation")
+            }
+            _ if is_forgotten && is_not_applied => Ok("sagas forgotten with nothing done"),
             (_, Some(Status::Succeeded)) if is_not_applied => Ok("sagas undone"),
             (Status::Failed, None) if is_not_applied => Ok("sagas failed with nothing done"),
             (status, compensation) => {
-                let machine = sagas.machine(saga.machine);
-                let states = saga.records.iter().map(|record| {
-                    let name = machine.map(|machine| record.name(machine));
-                    let compensation = saga.compensation_of(record);
-                    format!(
-                        "{} {}/{compensation:?}",
-                        name.unwrap_or_default(),
-                        record.status
-                    )
-                });
-                let states: Vec<String> = states.collect();
+                let history = describe_history(saga, &sagas);
                 Err(format!(
                     "saga status {status:?}/{compensation:?} does not match the banks: \
-                     {debited} accounts debited, payee credited: {is_credited}; {}",
-                    states.join(", ")
+                     {debited} accounts debited, payee credited: {is_credited}; {history}"
                 )
                 .into())
             }
@@ -150,4 +191,20 @@ impl Simulation {
             .into()),
         }
     }
+}
+
+/// Lists the first states of a saga with their statuses and those of their compensations.
+fn describe_history(saga: &Saga, sagas: &Sagas) -> String {
+    let machine = sagas.machine(saga.machine);
+    let records = saga.records.iter().take(DESCRIBED_STATES_MAX);
+    let states = records.map(|record| {
+        let name = machine.map(|machine| record.name(machine));
+        let compensation = saga.compensation_of(record);
+        format!(
+            "{} {}/{compensation:?}",
+            name.unwrap_or_default(),
+            record.status
+        )
+    });
+    states.collect::<Vec<_>>().join(", ")
 }

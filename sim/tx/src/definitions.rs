@@ -22,6 +22,14 @@ fn bank_task(method: &str, account: &str, cents: &str) -> Task {
     task.input(account).input(cents)
 }
 
+/// Declares that a rejected call has had no effect.
+fn with_definite_rejection(task: Task) -> Task {
+    let rejection = format!("$Exception{{{REJECTION_EXCEPTION}}}");
+    task.status("#root == true", Status::Succeeded)
+        .status(&rejection, Status::Failed)
+        .status("$Exception{java.lang.Throwable}", Status::Unknown)
+}
+
 fn debit_task(account: &str, cents: &str, refund: &State, on_rejection: &State) -> Task {
     bank_task("debit", account, cents)
         .undone_by(refund)
@@ -34,7 +42,8 @@ fn debit_task(account: &str, cents: &str, refund: &State, on_rejection: &State) 
 /// the bank never to make the credit, and the bank rejects that if it already has.
 fn add_credit_step(machine: &mut Machine) -> State {
     let done = machine.succeed("Done");
-    let forbid = machine.task("Forbid", bank_task("forbid", "$.[to]", "$.[cents]"));
+    let forbid = with_definite_rejection(bank_task("forbid", "$.[to]", "$.[cents]"));
+    let forbid = machine.task("Forbid", forbid);
     let credit = bank_task("credit", "$.[to]", "$.[cents]").undone_by(&forbid);
     let credit = credit.credits("$.[to]", "$.[cents]");
     machine.task("Credit", credit.retry(&[], 2, 0.5, 2.0).next(&done))
@@ -51,13 +60,8 @@ fn transfer_saga() -> Value {
     let on_rejection = add_compensation(&mut machine);
     let refund = machine.task("Refund", bank_task("refund", "$.[from]", "$.[cents]"));
     // A rejection is a definite failure, so the debit needs no compensation.
-    let debit = debit_task("$.[from]", "$.[cents]", &refund, &on_rejection)
-        .status("#root == true", Status::Succeeded)
-        .status(
-            &format!("$Exception{{{REJECTION_EXCEPTION}}}"),
-            Status::Failed,
-        )
-        .status("$Exception{java.lang.Throwable}", Status::Unknown);
+    let debit =
+        with_definite_rejection(debit_task("$.[from]", "$.[cents]", &refund, &on_rejection));
     let debit = machine.task("Debit", debit.next(&credit));
     machine.start(&debit)
 }

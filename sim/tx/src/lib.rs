@@ -7,6 +7,7 @@
 //! produces the same report, including the digest.
 //!
 //! A payee may spend a credit immediately, so undoing a credit overdraws the account.
+//! Applications repeat their starts, and an operator sends commands at arbitrary moments.
 
 mod bank;
 mod check;

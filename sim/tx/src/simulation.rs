@@ -1,8 +1,10 @@
 //! Event loop of the transaction simulation.
 
 mod messages;
+mod operator;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_service_saga::engine::{Command, Config as SagaConfig, Saga};
@@ -17,7 +19,7 @@ use diwan_sim_cluster::{Counts, Random, Report, Violation};
 use diwan_storage_log::StateMachine;
 use diwan_wire_hash::{FNV_OFFSET_BASIS, fnv1a_extend};
 use prost::Message as _;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::bank::{Account, BankOrder, BankReply, Banks, Side};
@@ -36,8 +38,6 @@ const ACCOUNTS_PER_BANK: usize = 2;
 const OPENING_BALANCE: i64 = 60;
 /// Interval at which the simulated operator checks for stuck sagas.
 const OPERATOR_INTERVAL_US: u64 = 600 * SECOND_US;
-/// Number of failed recovery attempts after which a saga is considered stuck.
-const STUCK_TRIES: u32 = 10;
 /// Timeout of a call to a bank.
 const CALL_TIMEOUT_US: u64 = 2 * SECOND_US;
 /// Start time of the simulation, in microseconds since the Unix epoch.
@@ -105,7 +105,7 @@ pub(crate) enum ServiceKind {
 }
 
 pub(crate) enum Event {
-    /// A transfer starts.
+    /// A transfer starts, or the start of its saga is repeated.
     Start(usize),
     /// The application retries the commit or rollback request of a transfer.
     Decide(usize),
@@ -122,6 +122,8 @@ pub(crate) enum Event {
     Fault,
     /// The operator checks for stuck sagas.
     Operate,
+    /// The operator sends a random command for the saga of a transfer.
+    ArbitraryCommand(usize),
 }
 
 pub(crate) enum TransferMode {
@@ -155,6 +157,8 @@ pub(crate) struct Simulation {
     /// Number of orders in flight.
     orders_in_flight: usize,
     pub(crate) transfers: Vec<Transfer>,
+    /// The last state in which each saga was seen, by its ID. It outlasts the saga's retention.
+    pub(crate) observed_sagas: BTreeMap<Arc<str>, Saga>,
     pub(crate) spent: i64,
     pub(crate) counts: Counts,
     digest: u64,
@@ -185,8 +189,8 @@ impl Simulation {
     fn new(options: Options) -> Self {
         let mut random = Random::new(options.seed);
         let config = SagaConfig {
-            // Finished sagas must still exist for the final check.
-            retention_ms: 1 << 50,
+            // `observe_sagas` would miss the outcome of a saga that leaves when it stops.
+            retention_ms: *random.pick(&[1, 5_000, 60_000, 1 << 50]),
             transaction_timeout_ms: *random.pick(&[2_000, 8_000, 30_000, 1_800_000]),
             call_timeout_ms: 10_000,
             recovery_most_ms: 30_000,
@@ -221,6 +225,7 @@ impl Simulation {
             waiting: BTreeMap::new(),
             orders_in_flight: 0,
             transfers,
+            observed_sagas: BTreeMap::new(),
             spent: 0,
             counts: Counts::default(),
             digest: FNV_OFFSET_BASIS,
@@ -256,6 +261,10 @@ impl Simulation {
         self.sagas.elect(0);
         self.coordinator.elect(0);
 
+        let replica = self.sagas.leader_state();
+        let newest_version = replica.map_or(1, |sagas| sagas.machine().version());
+        self.sagas.set_version(newest_version);
+
         for machine in saga_definitions() {
             let tenant = String::new();
             let text = machine.to_string();
@@ -265,9 +274,17 @@ impl Simulation {
         }
 
         // All transfers start in the first half of the fault phase.
+        let has_arbitrary_commands = self.random.chance(1, 2);
         for transfer in 0..self.transfers.len() {
             let at_us = self.random.below(FAULTS_US / 2);
             self.schedule_after(at_us, Event::Start(transfer));
+
+            if matches!(self.transfers[transfer].mode, TransferMode::Saga(_)) {
+                self.schedule_repeated_start(transfer, at_us);
+                if has_arbitrary_commands {
+                    self.schedule_arbitrary_commands(transfer, at_us);
+                }
+            }
         }
         self.schedule_after(0, Event::Fault);
         self.schedule_after(OPERATOR_INTERVAL_US, Event::Operate);
@@ -313,7 +330,10 @@ impl Simulation {
         let is_work = |event: &Event| {
             matches!(
                 event,
-                Event::Start(_) | Event::Decide(_) | Event::RetryOutcome(_)
+                Event::Start(_)
+                    | Event::Decide(_)
+                    | Event::RetryOutcome(_)
+                    | Event::ArbitraryCommand(_)
             )
         };
 
@@ -350,7 +370,8 @@ impl Simulation {
             Event::Restart(service, node) => self.restart_node(service, node),
             Event::Tick => self.next_tick_us = u64::MAX,
             Event::Fault => self.inject_fault(),
-            Event::Operate => self.compensate_stuck_sagas(),
+            Event::Operate => self.resolve_stuck_sagas(),
+            Event::ArbitraryCommand(transfer) => self.send_arbitrary_command(transfer),
         }
     }
 
@@ -397,6 +418,10 @@ impl Simulation {
             ServiceKind::Transactions => self.coordinator.propose(now_us, data, outcome),
         };
 
+        if service == ServiceKind::Sagas {
+            self.observe_sagas();
+        }
+
         if outcome != ProposalOutcome::Answered {
             let pause = self.random.between(1_000, 5 * SECOND_US);
             self.schedule_after(pause, Event::Restart(service, leader));
@@ -422,6 +447,7 @@ impl Simulation {
             ServiceKind::Sagas => self.sagas.elect(node),
             ServiceKind::Transactions => self.coordinator.elect(node),
         }
+        self.observe_sagas();
     }
 
     fn restart_node(&mut self, service: ServiceKind, node: usize) {
@@ -540,6 +566,15 @@ impl Simulation {
         CommandResults::decode(response).ok()?.answers.pop()
     }
 
+    /// Sometimes repeats a start much later, as a queue's redelivery does.
+    fn schedule_repeated_start(&mut self, transfer: usize, start_us: u64) {
+        if self.random.chance(1, 3) {
+            let period_us = *self.random.pick(&[FAULTS_US / 2, 5 * FAULTS_US]);
+            let delay_us = self.random.below(period_us);
+            self.schedule_after(start_us + delay_us, Event::Start(transfer));
+        }
+    }
+
     fn start_saga(&mut self, transfer: usize, machine: &str) {
         let details = &self.transfers[transfer];
         let params = json!({
@@ -547,8 +582,18 @@ impl Simulation {
             "cents": details.cents, "half": details.cents / 2,
         });
 
+        let id = details.id.as_str();
+        let is_live = |sagas: &Sagas| sagas.lock().get(id).is_some();
+        let has_left = self
+            .sagas
+            .leader_state()
+            .is_some_and(|sagas| !is_live(sagas));
+        if has_left && self.observed_sagas.contains_key(id) {
+            self.counts.add("starts repeated after the saga had left");
+        }
+
         let start = Command::Start {
-            id: details.id.as_str().into(),
+            id: id.into(),
             machine: machine.into(),
             tenant: "".into(),
             business_key: None,
@@ -563,36 +608,6 @@ impl Simulation {
         // hundred starts is also repeated despite a response.
         if response.is_none() || self.random.permille(10) {
             self.schedule_after(SECOND_US / 2, Event::Start(transfer));
-        }
-    }
-
-    /// Compensates stuck sagas, as an operator would.
-    ///
-    /// If a credit was in doubt and is then rejected permanently, the saga engine cannot rule out
-    /// that it was made. The compensation asks the bank never to make that credit.
-    fn compensate_stuck_sagas(&mut self) {
-        self.schedule_after(OPERATOR_INTERVAL_US, Event::Operate);
-        let Some(sagas) = self.sagas.leader_state() else {
-            return;
-        };
-
-        let is_stuck = |saga: &&Saga| {
-            let recovery = saga.recovery.as_ref();
-            recovery.is_some_and(|recovery| recovery.is_forward && recovery.tries >= STUCK_TRIES)
-        };
-        let stuck: Vec<Command> = {
-            let sagas = sagas.lock();
-            let stuck = sagas.iter().filter(is_stuck);
-            let undo = stuck.map(|saga| Command::Compensate {
-                saga: saga.id.to_string(),
-                params: Map::new(),
-            });
-            undo.collect()
-        };
-
-        for compensate in stuck {
-            self.counts.add("sagas compensated by the operator");
-            self.propose(ServiceKind::Sagas, host::batch(&[compensate]));
         }
     }
 

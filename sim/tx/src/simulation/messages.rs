@@ -77,6 +77,7 @@ impl Simulation {
             self.spent += order.cents;
         }
 
+        self.check_credits_are_covered();
         if let Some(account) = self.banks.overdrawn_account() {
             self.violation = Some(format!(
                 "account {account} is overdrawn: {:?} after {order:?}",
