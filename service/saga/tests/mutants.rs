@@ -38,6 +38,8 @@ const SAFE: &[&[&str]] = &[
     &["forkLoop"],
     &["parallel"],
     &["cel"],
+    &["approval"],
+    &["callback"],
 ];
 
 fn safe_definitions() -> Vec<Vec<Value>> {

@@ -1,8 +1,12 @@
 //! An idempotent bank, and random fault schedules for sagas that use it.
 //!
 //! The faults are lost responses, late or lost calls, permanent and temporary rejections, saga
-//! timeouts and leader changes. Credited money is spent immediately.
+//! timeouts and leader changes. Credited money is spent immediately. An operator sends commands at
+//! arbitrary moments, and signals arrive early, late, repeatedly or never.
 #![allow(dead_code, reason = "each test uses some of it")]
+
+mod operator;
+mod signals;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +14,12 @@ use diwan_service_saga::engine::{
     Call, Command, Config, Effect, Exception, Kind, Outcome, Saga, Sagas,
 };
 use serde_json::{Map, Value, json};
+
+use self::operator::Operator;
+use self::signals::Payment;
+
+/// Number of calls after which a saga counts as endless. A cycle makes calls while no time passes.
+const CALLS_MAX: usize = 2_000;
 
 /// Xorshift random number generator.
 pub struct Random(u64);
@@ -36,12 +46,16 @@ pub enum Violation {
     Lost,
     /// The saga neither ends nor waits for an operator.
     Endless,
+    /// The engine rejected an operator's command, but changed the saga.
+    Changed,
 }
 
 #[derive(Default)]
 struct Bank {
     /// For each operation, true if it was executed and false if it is permanently blocked.
     done: BTreeMap<String, bool>,
+    /// The payments by their arguments. They are completed after the response.
+    payments: BTreeMap<String, Payment>,
     debited: i64,
     credited: i64,
     is_short: bool,
@@ -76,6 +90,20 @@ impl Bank {
                     true
                 }
             },
+            "pay" => {
+                let is_accepted = *self.done.entry(key("pay")).or_insert(true);
+                let payment = self.payments.entry(args.to_string());
+                payment.or_insert(Payment::Pending { amount });
+                is_accepted
+            }
+            "query" if call.args.is_empty() => false,
+            // A query for an unknown payment blocks it, so that the saga does not wait forever.
+            "query" => {
+                self.done.entry(key("pay")).or_insert(false);
+                let payment = self.payments.entry(args.to_string());
+                payment.or_insert(Payment::Failed);
+                true
+            }
             "refund" => {
                 if self.done.insert(key("debit"), false) == Some(true) {
                     self.debited -= amount;
@@ -176,9 +204,11 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
     // Select a permanent rejection: the debit of one account, or the preceding check.
     let permanent_rejection =
         [None, None, None, Some("A"), Some("B"), Some("check")][random.below(6)];
+    let mut operator = Operator::new(&mut random);
     let mut now_ms = 0;
     let mut faultless_ticks = 0;
     let mut ticks = 0;
+    let mut call_count = 0;
 
     // Each iteration responds to the pending calls, or advances the time if there are none.
     loop {
@@ -195,6 +225,16 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
             sagas = Sagas::restore(sagas.snapshot()).unwrap();
             calls = sagas.outstanding().collect();
         }
+
+        call_count += calls.len();
+        if call_count > CALLS_MAX {
+            break;
+        }
+
+        // A command or a signal may overtake the responses.
+        operator.maybe_send_command(&mut sagas, now_ms, &mut random, &mut effects)?;
+        bank.maybe_complete_payments(&mut random);
+        signals::maybe_send(&bank, &mut sagas, now_ms, &mut random, &mut effects);
 
         // Shuffle the calls.
         while calls.len() > 1 && random.below(2) == 0 {
@@ -234,8 +274,15 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
             continue;
         }
 
-        let saga = sagas.get("s").unwrap();
+        let Some(saga) = sagas.get("s") else {
+            // The operator has forgotten the saga.
+            break;
+        };
         let is_finished = !saga.is_running && saga.recovery.is_none();
+        if operator.has_commands() && (is_finished || random.below(2) == 0) {
+            continue;
+        }
+
         faultless_ticks += usize::from(faults_left == 0);
         ticks += 1;
         if is_finished || faultless_ticks > 40 || ticks > 200 {
@@ -249,20 +296,22 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
     delayed_calls.iter().for_each(|call| {
         bank.execute(call);
     });
+    bank.complete_payments(&mut random);
 
-    let saga = sagas.get("s").unwrap();
-    if std::env::var("HISTORY").is_ok() {
+    let saga = sagas.get("s");
+    if let Some(saga) = saga
+        && std::env::var("HISTORY").is_ok()
+    {
         print_history(&sagas, saga);
     }
 
     // A saga may wait for an operator if it is rejected permanently or has no state to resume from.
     let may_wait = saga
-        .recovery
-        .as_ref()
+        .and_then(|saga| saga.recovery.as_ref())
         .is_none_or(|recovery| recovery.refused.is_some() || permanent_rejection.is_some());
     if bank.is_short {
         Err(Violation::Short)
-    } else if saga.is_running || !may_wait {
+    } else if saga.is_some_and(|saga| saga.is_running) || !may_wait {
         Err(Violation::Endless)
     } else if bank.debited != bank.credited {
         Err(Violation::Lost)
@@ -273,7 +322,7 @@ pub fn run_random_schedule(machines: &[Value], seed: u64) -> Result<(), Violatio
 
 /// Returns the bank's response to a call, or `None` if the call is delayed. `rejects` is the
 /// account or check that is always rejected.
-// /
+///
 /// `fault` is 0 for none, 1 for a lost response, 2 for a lost call, 3 for a failed connection, 4
 /// for a delayed call, and 5 for a temporary rejection.
 fn respond(
@@ -310,6 +359,10 @@ fn respond(
         _ if is_rejected => rejection(bank),
         _ if !bank.execute(call) => rejection(bank),
         1 => exception(Kind::ReadTimeout, "java.net.SocketTimeoutException"),
+        _ if method == "query" => {
+            let payment = bank.payments[&json!(call.args).to_string()];
+            Some(Outcome::Value(payment.report().into()))
+        }
         _ if method == "ask" => {
             let responses = if fault == 0 {
                 ["yes", "no", "wait"]

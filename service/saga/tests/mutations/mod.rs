@@ -152,7 +152,14 @@ fn add_state_mutations(
         .flatten()
         .map(|(rule, _)| rule)
     {
-        for status in ["SU", "FA", "UN"] {
+        // The checker must trust a definition's word that a provider's result means paid or failed.
+        let settles = state["Extensions"].get("settles").is_some();
+        let statuses: &[&str] = if settles {
+            &["UN"]
+        } else {
+            &["SU", "FA", "UN"]
+        };
+        for status in statuses {
             mutate_state(format!("takes {rule} for {status}"), &|state| {
                 state["Status"][rule] = json!(status)
             });
@@ -230,7 +237,13 @@ fn add_money_mutations(states: &Map<String, Value>, add_mutation: &mut AddMutati
 /// Returns the JSON pointers at which a state refers to other states or definitions.
 fn reference_pointers(state: &Value) -> Vec<String> {
     let mut pointers = Vec::new();
-    for key in ["Next", "Default", "CompensateState", "StateMachineName"] {
+    for key in [
+        "Next",
+        "Default",
+        "OnTimeout",
+        "CompensateState",
+        "StateMachineName",
+    ] {
         if state.get(key).is_some() {
             pointers.push(format!("/{key}"));
         }
