@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use diwan_service_saga::check::{Rule, Source, advice, check};
+use diwan_service_saga::check::{Rule, Severity, Source, advice, check};
 use diwan_service_saga::engine::SignalOutcome::{Delivered, Kept, Repeated};
 use diwan_service_saga::engine::{
     Command, Config, Request, RequestError, Response, SagaName, Sagas, SignalError, SignalOutcome,
@@ -321,6 +321,150 @@ fn queries_settle_a_payment_whose_callback_is_lost() {
     }
 }
 
+#[test]
+fn a_result_settles_a_payment_whose_call_keeps_failing() {
+    for (state, expected) in [("PAID", "SU"), ("FAILED", "UN/SU")] {
+        let mut harness =
+            SagaHarness::with_definition(&payout(), |call| match &*call.service.state {
+                "Pay" => fails_with("Broken"),
+                _ => succeeds_with(json!({})),
+            });
+        harness.start("payout", json!({"order": "o"})).unwrap();
+
+        signal(&mut harness, "result", json!({"state": "PROCESSING"})).unwrap();
+        harness.advance_to(60_000);
+        assert_eq!(harness.history().0, "UN");
+
+        assert_eq!(
+            signal(&mut harness, "result", json!({"state": state})),
+            Ok(Kept)
+        );
+        harness.advance_to(HOUR);
+        assert_eq!(harness.history().0, expected);
+        assert_eq!(harness.saga().recovery, None);
+    }
+}
+
+#[test]
+fn a_payment_is_settled_after_its_cancellation_was_rejected() {
+    let mut definition = payout();
+    definition["States"]["Pay"]["CompensateState"] = "Cancel".into();
+    definition["States"]["Cancel"] = service_task(
+        "cancel",
+        json!({"Status": {"$Exception{TooLate}": "FA", "#root != null": "SU"}}),
+    );
+
+    for (state, is_refunded) in [("PAID", false), ("FAILED", true)] {
+        let mut harness =
+            SagaHarness::with_definition(&definition, |call| match &*call.service.state {
+                "Cancel" => fails_with("TooLate"),
+                _ => succeeds_with(json!({})),
+            });
+        harness.start("payout", json!({"order": "o"})).unwrap();
+        for _ in 0..2 {
+            harness.compensate(json!({})).unwrap();
+            harness.forward(json!({})).unwrap();
+        }
+
+        assert_eq!(
+            signal(&mut harness, "result", json!({"state": state})),
+            Ok(Delivered)
+        );
+        let (status, history) = harness.history();
+        assert_eq!(
+            history.contains(&"Refund SU".to_owned()),
+            is_refunded,
+            "{history:?}"
+        );
+        assert_eq!(status.starts_with("SU"), !is_refunded, "{status}");
+        assert!(!harness.saga().is_running && harness.saga().recovery.is_none());
+    }
+}
+
+#[test]
+fn a_failed_branch_keeps_its_early_signal() {
+    let states = json!({
+        "A": {"Type": "Fork", "Branches": ["Approval", "Submit"]},
+        "Approval": wait_state("approve", "Join", "Join"),
+        "Submit": service_task("submit", json!({"IsForUpdate": true, "Next": "Risk"})),
+        "Risk": wait_state("risk", "Join", "Join"),
+        "Join": {"Type": "Join"},
+    });
+    let definition = build_definition("fork", json!(null), states);
+    let attempts = std::cell::Cell::new(0);
+    let mut harness =
+        SagaHarness::with_definition(&definition, move |_| match attempts.replace(1) {
+            0 => fails_with("Broken"),
+            _ => succeeds_with(json!({})),
+        });
+    harness.start("fork", json!({})).unwrap();
+
+    assert_eq!(signal(&mut harness, "risk", json!({})), Ok(Kept));
+    assert_eq!(signal(&mut harness, "approve", json!({})), Ok(Delivered));
+    harness.advance_to(60_000);
+    assert_eq!(harness.history().0, "SU");
+}
+
+#[test]
+fn a_deadline_does_not_refund_a_saga_whose_signal_a_restore_may_have_lost() {
+    let definition = serde_json::from_str(include_str!("data/safe/approval.json")).unwrap();
+    let mut harness = SagaHarness::with_definition(&definition, |_| succeeds_with(json!(true)));
+    let params = json!({"from": "a", "to": "b", "amount": 5});
+    harness.start("approval", params.clone()).unwrap();
+    harness.execute(Request::Restored(0)).unwrap();
+    harness.sagas = Sagas::restore(harness.sagas.snapshot()).unwrap();
+
+    harness.advance_to(1_000);
+    harness.start_as("later", "approval", params).unwrap();
+    harness.advance_to(1_000 * HOUR);
+    let refunds = harness.calls.iter().filter(|call| call.contains("refund"));
+    assert_eq!(refunds.count(), 1, "only the later saga is refunded");
+    let reason = &harness.saga().exception.as_ref().unwrap().message;
+    assert!(reason.contains("send the signal again"), "{reason}");
+
+    assert_eq!(signal(&mut harness, "approve", json!(true)), Ok(Delivered));
+    assert_eq!(harness.history().0, "SU");
+}
+
+#[test]
+fn the_checker_rejects_a_signal_that_can_belong_to_another_payment() {
+    let mut with_approval = payout();
+    with_approval["States"]["Debit"]["Next"] = "Approval".into();
+    with_approval["States"]["Approval"] = wait_state("result", "Pay", "Undo");
+    let mut with_retry = payout();
+    with_retry["States"]["Decide"]["Choices"][1]["Next"] = "Pay".into();
+    let each = json!({
+        "Type": "SubStateMachine", "StateMachineName": "payout",
+        "Loop": {"Collection": "$.[orders]", "ElementVariableName": "order"},
+    });
+    let batch = build_definition("batch", json!(null), json!({"A": each}));
+
+    for (definitions, expected) in [
+        (vec![with_approval], "`Approval` waits for it too"),
+        (vec![with_retry], "can repeat that payment"),
+        (vec![batch, payout()], "`A` can run several times"),
+    ] {
+        let texts = Vec::from_iter(definitions.iter().map(Value::to_string));
+        let sources = Vec::from_iter(texts.iter().map(|text| Source { file: "", text }));
+        let findings = check(&sources, false);
+        let is_found = findings.iter().any(|finding| {
+            finding.severity == Severity::Error && finding.message.contains(expected)
+        });
+        assert!(is_found, "{findings:?}");
+    }
+}
+
+#[test]
+fn the_checker_accepts_a_choice_on_a_signals_value() {
+    let mut definition = payout();
+    definition["States"]["Debit"]["Next"] = "Approval".into();
+    definition["States"]["Approval"] = wait_state("approve", "Check", "Undo");
+    definition["States"]["Check"] = json!({
+        "Type": "Choice", "Choices": [{"Expression": "[by] == true", "Next": "Pay"}], "Default": "Undo",
+    });
+    assert_eq!(findings_of(&definition), []);
+}
+
 fn findings_of(definition: &Value) -> Vec<(Rule, String)> {
     let text = definition.to_string();
     let sources = [Source {
@@ -422,6 +566,12 @@ fn an_invalid_wait_does_not_load() {
             "Extensions",
             json!({"settles": "Nothing"}),
             "`settles` must name",
+        ),
+        (
+            "Query",
+            "Output",
+            json!({"Pay_status_": "SU"}),
+            "to assign the variable",
         ),
         ("Query", "Status", json!({}), "without `Status` rules"),
         (

@@ -19,6 +19,7 @@ mod program;
 mod refunds;
 mod request;
 mod scenario;
+mod signal_names;
 mod structure;
 mod waits;
 
@@ -358,7 +359,8 @@ fn path_findings(
     };
 
     let moves_money = program.moves_money();
-    let matching = explore::explore_all_paths(&program, superclasses).into_iter();
+    let mut violations = signal_names::ambiguous_signals(&program);
+    violations.extend(explore::explore_all_paths(&program, superclasses));
     let finding = |violation: explore::Violation| {
         let machine = program.machine_of(violation.node);
         let owner = loaded
@@ -376,5 +378,5 @@ fn path_findings(
         finding
     };
 
-    matching.map(finding).collect()
+    violations.into_iter().map(finding).collect()
 }

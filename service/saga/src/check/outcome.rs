@@ -187,7 +187,11 @@ fn possible_results(task: &Task, choices: &[&Choice]) -> Vec<Value> {
         StatusWhen::Expr(expression) => Some(expression),
         StatusWhen::Exception(_) => None,
     });
-    let chosen = choices.iter().flat_map(|choice| &choice.choices);
+    // A choice can depend on the result only through the task's output.
+    let chosen = choices
+        .iter()
+        .filter(|_| !task.output.is_empty())
+        .flat_map(|choice| &choice.choices);
 
     let mut values: Vec<Value> = Vec::new();
     let has_result_rule = task

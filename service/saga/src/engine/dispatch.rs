@@ -93,6 +93,10 @@ impl Sagas {
                 self.remembered.set_limits(limits);
                 Command::Tick
             }
+            Request::Restored(_) => {
+                self.mark_restored();
+                return Ok(Response::Reply(Reply::Done));
+            }
         };
         self.execute_command(command, options).map(Response::Reply)
     }

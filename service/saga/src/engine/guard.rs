@@ -112,7 +112,7 @@ impl Sagas {
     }
 
     /// Returns whether a definition, or one that it starts, declares a debit or a credit.
-    fn can_move_money(&self, tenant: &str, machine: MachineId) -> bool {
+    pub(super) fn can_move_money(&self, tenant: &str, machine: MachineId) -> bool {
         let mut visited = BTreeSet::new();
         let mut pending = vec![machine];
 

@@ -25,6 +25,7 @@ mod parked;
 mod recover;
 mod remembered;
 mod request;
+mod restored;
 mod retire;
 mod saga;
 mod sagas;

@@ -48,6 +48,12 @@ impl Step<'_> {
             return Ok(self.resume_fork(fork, skip));
         }
 
+        if !skip && let Some(wait) = self.wait_with_result_of(&self.saga.records[last as usize]) {
+            self.start_new_run(params, Operation::Forward);
+            self.saga.status = Status::Running;
+            return Ok(Flow::Next(wait));
+        }
+
         let task = machine.state(state).task();
 
         // A loop resumes at its last element that did not succeed.
@@ -105,7 +111,12 @@ impl Step<'_> {
             return Ok(Flow::Wait);
         }
         if self.saga.is_running {
-            if self.saga.compensation.is_some() {
+            // After a failed compensation, a forward run may wait for as long as any other.
+            let run = &self.saga.run;
+            let runs_forward = self.shared.pays_once()
+                && run.operation == Operation::Forward
+                && run.undoing.is_none();
+            if self.saga.compensation.is_some() && !runs_forward {
                 return Err(Refused::Running(self.saga.id.to_string()));
             }
             self.abandon_calls();
@@ -126,6 +137,7 @@ impl Step<'_> {
         saga.is_running = true;
         saga.thrown = false;
         saga.is_forgotten = false;
+        saga.is_held = false;
         saga.is_compensation_forced &= operation == Operation::Compensate;
         saga.ended_ms = None;
         saga.leaves_ms = None;

@@ -47,6 +47,7 @@ impl Saga {
             && pending.all(|pending| matches!(pending.waits, WaitState::Signal(_)))
             && self.parent.is_none()
             && self.recovery.is_none()
+            && !self.is_held
     }
 }
 

@@ -35,6 +35,9 @@ pub enum Request {
     },
     /// Sets how long, and how many, finished sagas are remembered.
     Remember(RememberLimits),
+    /// Reports that requests may have been lost, because the log was restored from a backup. The
+    /// field is the wall time in milliseconds.
+    Restored(u64),
     /// Applies a command.
     #[serde(untagged)]
     Command(Command),

@@ -92,6 +92,9 @@ pub struct Saga {
     /// Whether an operator has forced a compensation, which then omits the steps that have none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_compensation_forced: bool,
+    /// Whether the saga waits beyond a deadline, because a restore may have lost its signal.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) is_held: bool,
 }
 
 /// Scheduled automatic recovery of an unsuccessful saga.

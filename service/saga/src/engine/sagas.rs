@@ -33,6 +33,8 @@ pub struct Sagas {
     pub(super) by_id: HashMap<Arc<str>, SagaKey, RandomState>,
     pub(super) by_business_key: BTreeMap<(Arc<str>, Arc<str>), SagaKey>,
     pub(super) remembered: Remembered,
+    /// The latest start time of the sagas that were live when the log was last restored.
+    pub(super) restored_until_ms: Option<u64>,
     /// Number of saga logs in the cluster. Set only in the first log.
     pub(super) logs: Option<u32>,
 }
@@ -67,6 +69,7 @@ impl Sagas {
             by_id: HashMap::default(),
             by_business_key: BTreeMap::new(),
             remembered: Remembered::default(),
+            restored_until_ms: None,
             logs: None,
         }
     }
@@ -168,6 +171,10 @@ impl Sagas {
         let is_child_past_pivot =
             machine.recover == Some(Recover::Pivot) && children_past_pivot(slots, machines, &saga);
         let child = |record: &Record| slots.get(record.child?)?.active()?.compensation;
+        let mailbox = saga.parent.and_then(|(parent, _)| {
+            let root = slots.get(slots.root_of(parent))?.active()?;
+            root.mailbox.as_deref()
+        });
 
         let mut step = Step {
             saga: &mut saga,
@@ -176,6 +183,7 @@ impl Sagas {
             shared: &mut self.shared,
             is_automatic,
             is_child_past_pivot,
+            root_mailbox: mailbox,
             current_state: None,
             ready_branches: Vec::new(),
         };

@@ -8,7 +8,6 @@ use serde_json::Value;
 
 use super::command::{MachineId, SagaKey};
 use super::fingerprint;
-use super::parked::SagaRef;
 use super::remembered::Entry;
 use super::request::{SagaName, SignalError, SignalOutcome};
 use super::saga::{Saga, WaitState, approximate_json_size};
@@ -41,8 +40,8 @@ pub struct OpenWait {
     pub signal: String,
     /// Engine time at which the saga continues without the signal, in milliseconds.
     pub deadline_ms: u64,
-    saga: SagaKey,
-    record: u32,
+    pub(super) saga: SagaKey,
+    pub(super) record: u32,
     position: Position,
 }
 
@@ -178,6 +177,9 @@ impl Sagas {
         };
 
         let root = self.saga_mut(key).ok_or_else(missing)?;
+        if outcome == SignalOutcome::Delivered && std::mem::take(&mut root.is_held) {
+            root.exception = None;
+        }
         let mailbox = root.mailbox.get_or_insert_default();
         mailbox.accepted.push(hash);
         mailbox.kept.push((name, value));
@@ -265,6 +267,8 @@ impl Sagas {
             }
             for fork in &saga.run.forks {
                 states.extend(fork.waiting.iter().chain(&fork.route));
+                // Recovery will resume the branch that has failed.
+                states.extend(fork.exception.is_some().then_some(fork.fork));
             }
             states.extend(saga.run.undoing.iter().filter_map(|undoing| undoing.next));
         } else if saga.recovery.is_some() && saga.compensation.is_none() {
@@ -302,20 +306,20 @@ impl Sagas {
         reached.into_iter().collect()
     }
 
+    /// Returns whether a `Wait` state learns the result of a payment.
+    pub(super) fn is_settling(&self, wait: &OpenWait) -> bool {
+        let (machine, state) = wait.position;
+        let settlements = &self.machines[machine.0 as usize].settlements;
+        settlements.settled_by(state).is_some()
+    }
+
     fn state_at(&self, (machine, state): Position) -> &State {
         self.machines[machine.0 as usize].machine.state(state)
     }
 
     /// Handles a saga that has entered a `Wait` state.
-    pub(super) fn handle_waiting_saga(&mut self, mut key: SagaKey) {
-        while let Some((parent, _)) = self
-            .slots
-            .get(key)
-            .and_then(SagaRef::active)
-            .and_then(|saga| saga.parent)
-        {
-            key = parent;
-        }
+    pub(super) fn handle_waiting_saga(&mut self, key: SagaKey) {
+        let key = self.slots.root_of(key);
         // A recovery that reaches a `Wait` has succeeded, so the saga is no longer stuck.
         self.with_step(key, |step| {
             if step.saga.is_running {

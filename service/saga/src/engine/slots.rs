@@ -94,6 +94,19 @@ impl<'de> Visitor<'de> for Slots {
 }
 
 impl Slots {
+    /// Returns the key of the saga that has started a sub-saga, directly or not. A root saga's is
+    /// its own.
+    pub fn root_of(&self, mut key: SagaKey) -> SagaKey {
+        while let Some((parent, _)) = self
+            .get(key)
+            .and_then(SagaRef::active)
+            .and_then(|saga| saga.parent)
+        {
+            key = parent;
+        }
+        key
+    }
+
     pub(super) fn append_restored(&mut self, (generation, saga): Slot) {
         self.to_park.push(self.all.len());
         let occupant = saga.map_or(Occupant::None, Occupant::Active);

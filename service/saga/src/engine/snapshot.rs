@@ -33,6 +33,8 @@ pub struct Snapshot<S = Vec<Slot>> {
     version: u32,
     #[serde(default, skip_serializing_if = "is_unused")]
     remembered: Table,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restored_until_ms: Option<u64>,
 }
 
 /// Size up to which the JSON of a snapshot is read into memory. Parsing from a reader needs less
@@ -139,6 +141,7 @@ impl Sagas {
             logs: self.logs,
             version: self.shared.version,
             remembered: self.remembered.table().clone(),
+            restored_until_ms: self.restored_until_ms,
         }
     }
 
@@ -188,6 +191,7 @@ impl Sagas {
         sagas.shared.now_ms = snapshot.now_ms;
         sagas.shared.wall_offset_ms = snapshot.wall_offset_ms;
         sagas.shared.version = snapshot.version;
+        sagas.restored_until_ms = snapshot.restored_until_ms;
         sagas.remembered = Remembered::restore(snapshot.remembered)
             .ok_or(RestoreError::Broken("the remembered sagas are incomplete"))?;
 

@@ -258,6 +258,7 @@ impl Sagas {
             mailbox: None,
             is_forgotten: false,
             is_compensation_forced: false,
+            is_held: false,
         };
 
         self.slots.put(Box::new(saga));

@@ -10,6 +10,7 @@ use super::config::Config;
 use super::decide;
 use super::exception::{Code, Exception};
 use super::saga::Saga;
+use super::signals::Mailbox;
 use super::status::Status;
 use super::timers::Timers;
 use crate::expr::Root;
@@ -101,6 +102,8 @@ pub(super) struct Step<'a> {
     pub is_automatic: bool,
     /// Whether a child saga has called a credit. See [`super::recover`].
     pub is_child_past_pivot: bool,
+    /// In a sub-saga, the signals that its root saga keeps.
+    pub root_mailbox: Option<&'a Mailbox>,
     /// Current state.
     pub current_state: Option<StateId>,
     /// Branches to run when the current one waits. The next one is last.
@@ -241,6 +244,7 @@ impl Step<'_> {
             saga.exception = None;
         }
         saga.is_running = false;
+        saga.is_held = false;
         saga.ended_ms = Some(self.shared.date_ms());
         saga.run.undoing = None;
         self.ready_branches.clear();

@@ -153,6 +153,7 @@ impl Sagas {
     /// Handles everything that is due for a saga and sets its next timer.
     fn handle_due_work(&mut self, key: SagaKey) {
         let now_ms = self.shared.now_ms;
+        self.hold_if_restored(key);
         let Some(saga) = self.saga_mut(key) else {
             return;
         };

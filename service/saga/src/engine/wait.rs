@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::saga::{PendingCall, Saga, WaitState};
+use super::saga::{PendingCall, Record, Saga, WaitState};
 use super::settle::TaskResult;
 use super::status::Status;
 use super::step::{Flow, QueuedWork, Step};
@@ -94,6 +94,27 @@ impl Step<'_> {
         }
     }
 
+    /// Returns the `Wait` state after a payment whose call has an unknown outcome, if the provider
+    /// has already reported the result. Repeating the call is then unnecessary, and may be rejected.
+    pub fn wait_with_result_of(&self, record: &Record) -> Option<StateId> {
+        let payment = self.machine.state(record.state);
+        let wait_id = payment.next?;
+        let wait = self.machine.state(wait_id).task()?;
+        let signal = wait.wait()?.signal;
+
+        // Later states may need the variables that only the call's response assigns.
+        let is_open = record.status == Status::Unknown || record.is_doubtful;
+        let may_continue = is_open
+            && payment.task()?.output.is_empty()
+            && self.settlements.settled_by(wait_id) == Some(record.state);
+
+        let mailbox = self.root_mailbox.or(self.saga.mailbox.as_deref())?;
+        let is_result = |(name, value): &(String, Arc<Value>)| {
+            name == signal && reported_status(wait, value) != Status::Unknown
+        };
+        (may_continue && mailbox.kept.iter().any(is_result)).then_some(wait_id)
+    }
+
     fn settle_payment(&mut self, payment: StateId, reported: Status) {
         let records = &mut self.saga.records;
         let Some(latest) = records.iter().rposition(|record| record.state == payment) else {
@@ -106,9 +127,14 @@ impl Step<'_> {
             status => status == Status::Unknown,
         };
         if reported != Status::Unknown {
-            for (number, record) in records.iter_mut().enumerate() {
+            for number in 0..records.len() {
+                // A cancellation that the provider has rejected leaves the payment pending.
+                let may_be_cancelled = records[number].compensation.is_some_and(|cancellation| {
+                    records[cancellation as usize].status != Status::Failed
+                });
+                let record = &mut records[number];
                 if record.state == payment
-                    && record.compensation.is_none()
+                    && !may_be_cancelled
                     && is_open(record.status, record.is_doubtful)
                 {
                     record.status = reported;

@@ -208,7 +208,7 @@ fn log_request(request: &Request) {
         Request::Signal { saga, name, .. } => {
             return tracing::debug!(saga = saga.as_str(), signal = name, "applying a signal");
         }
-        Request::Remember(_) => return,
+        Request::Remember(_) | Request::Restored(_) => return,
     };
     let (operation, saga): (&str, &str) = match command {
         Command::Start { id, .. } => ("start", id),

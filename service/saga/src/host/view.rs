@@ -115,7 +115,8 @@ pub struct RecordView {
 /// Returns whether a saga is unsuccessful and is being recovered or needs an operator.
 pub(super) fn is_stuck(saga: &Saga) -> bool {
     let is_undone = saga.compensation == Some(Status::Succeeded);
-    !saga.is_running && saga.status == Status::Unknown && !is_undone || saga.recovery.is_some()
+    let is_in_doubt = !saga.is_running && saga.status == Status::Unknown && !is_undone;
+    is_in_doubt || saga.recovery.is_some() || saga.is_held
 }
 
 /// Returns whether a saga or one of its sub-sagas is in a `Wait` state.

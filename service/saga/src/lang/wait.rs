@@ -216,6 +216,16 @@ fn unmet_requirement(machine: &Machine, state: &State) -> Option<&'static str> {
         return Some("a call, so it can neither move money nor compensate a state");
     }
 
+    let is_status_variable = |name: &str| {
+        let settled = machine.states.iter().filter_map(State::settled_name);
+        let mut payments = settled.filter_map(|payment| machine.by_name.get(payment.as_str()?));
+        payments.any(|payment| *status_variable(machine.state(*payment)) == *name)
+    };
+    let mut outputs = state.task().into_iter().flat_map(|task| &task.output);
+    if outputs.any(|(name, _)| is_status_variable(name)) {
+        return Some("allowed to assign the variable that holds the status of a payment");
+    }
+
     let Some(name) = state.settled_name() else {
         let has_rules = state.task().is_some_and(|task| !task.status.is_empty());
         return (is_wait && has_rules).then_some("declared to settle a payment, but has `Status`");

@@ -28,6 +28,7 @@ use diwan_service_role::{
     TlsSupport, WithoutMajority, role_section,
 };
 use diwan_storage_archive::Status;
+use diwan_storage_service_host::Service as _;
 use diwan_wire_java::Types;
 use tokio::sync::mpsc;
 
@@ -70,6 +71,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     )
     .without_majority(WithoutMajority::Close)
     .on_loopback_unless(&["login", "users_file"])],
+    after_restore: Some(|wall_ms| engine::Sagas::encode(&[engine::Request::Restored(wall_ms)])),
     is_audited,
     admin_body_bytes_max: crate::lang::MACHINE_BYTES_MAX,
     shared: &["logs", "login", "users_file", "remember_ms", "remember_max"],
