@@ -144,6 +144,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} forgets the IDs of finished sagas early, so a repeated start can run twice"
+      - alert: DiwanDbPeriodsRunningOut
+        expr: max by (table) (diwan_db_periods_running_out) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.table }} will soon have no table for new rows"
       - alert: DiwanMessagesLost
         expr: increase(diwan_mq_lost_total[10m]) > 0
         labels: { severity: critical }

@@ -1571,9 +1571,15 @@ export interface ProxyReport {
   clients: number;
   /** The reasons why the proxy is not ready. */
   problems: string[];
+  /** Differences between the servers, missing grants, and periods that are running out. */
+  warnings: string[];
   databases: Database[];
   /** Up to 100 transactions that are prepared or decided, but have not finished. */
   transactions: OpenTransaction[];
+  /** The tables whose periods end soon or cannot be extended, as `DATABASE.TABLE`. */
+  tables_running_out: string[];
+  /** The 10 costliest shapes and the 10 latest slow statements, each cut at 300 characters. */
+  statements: Statements;
 }
 
 export interface ProxyRoute {
@@ -2456,6 +2462,16 @@ export interface SilenceList {
   now_ms: number;
 }
 
+export interface SlowStatement {
+  finished_ms: number;
+  database: string;
+  user: string;
+  shape: string;
+  duration_us: number;
+  shards: number;
+  copied_rows: number;
+}
+
 export interface SnapshotRequested {
   asked: boolean;
 }
@@ -2509,6 +2525,32 @@ export interface SpanEvent {
 export interface SpanLink {
   trace: string;
   span: string;
+}
+
+/** The totals of the statements that differ only in their values. */
+export interface StatementShape {
+  database: string;
+  /** The text of the statements, with `?` for each value. */
+  shape: string;
+  calls: number;
+  errors: number;
+  total_us: number;
+  max_us: number;
+  /** Number of shards reached, summed over all calls. */
+  shards: number;
+  /** Number of rows copied into temporary tables, summed over all calls. */
+  copied_rows: number;
+}
+
+/** The response to `GET /statements` at a proxy. */
+export interface Statements {
+  /** The shapes, with the highest total time first. */
+  shapes: StatementShape[];
+  /** The latest slow statements, with the newest first. */
+  slow: SlowStatement[];
+  slow_total: number;
+  /** Number of shapes that were removed because the table was full. */
+  evicted_shapes: number;
 }
 
 /** A condition on the result of a step. All its parts must hold. */

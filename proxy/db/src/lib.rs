@@ -26,12 +26,13 @@ mod session;
 #[cfg(test)]
 mod sim;
 mod single;
+mod statistics;
 mod status;
 mod table_reader;
 mod xa;
 
 pub use backend::PoolCounts;
-pub use cluster::{StartError, StartOptions};
+pub use cluster::{Finding, StartError, StartOptions, survey_servers};
 pub use config::{
     DataSource, Diagnostic, FederationBudget, Group, InTransaction, LoadBalancer, LogicalDatabase,
     ServerKey, Settings, Severity, TransactionKind, User, load_settings,

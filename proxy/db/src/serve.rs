@@ -336,7 +336,7 @@ impl Proxy {
     ) -> Result<Session, LoginError> {
         let cluster = live.cluster();
         let settings = &cluster.settings;
-        let id = cluster.sessions.allocate_connection_id();
+        let id = cluster.sessions.allocate_connection_id(live.worker_id());
         let greeting = ServerHandshake {
             connection: id,
             ..client_handshake(&cluster.greeting, cluster.greeting.capabilities)

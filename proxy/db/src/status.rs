@@ -3,16 +3,19 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diwan_core_clock::unix_ms;
-use diwan_wire_admin::db::{self, ProxyReport};
+use diwan_wire_admin::db::{self, ProxyReport, Statements};
 
 use crate::Proxy;
 use crate::backend::{Backend, BackendError, PoolCounts};
-use crate::cluster::{Cluster, Lag};
+use crate::cluster::{Cluster, Finding, Lag, PeriodStatus};
 use crate::live::EXPIRED;
+use crate::statistics::shorten_shape;
 use crate::xa::{Branch, BranchOutcome, Resolution, XaServer as _, resolve_branch};
 
 /// Maximum number of transactions in a report to the log store.
 const REPORTED_TRANSACTIONS_MAX: usize = 100;
+/// Maximum number of shapes, and of slow statements, in such a report.
+const REPORTED_STATEMENTS_MAX: usize = 10;
 
 /// Status of a data source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,9 +151,37 @@ impl Cluster {
             .primaries()
             .into_iter()
             .filter_map(|source| self.missing_grant(source));
+        let sources = self.settings.active_sources();
         grants
+            .chain(sources.filter_map(|source| self.pool.exhaustion(source)))
             .chain((!self.lease.is_valid()).then(|| EXPIRED.to_owned()))
             .collect()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings: Vec<String> = self
+            .findings
+            .lock()
+            .iter()
+            .map(Finding::to_string)
+            .collect();
+        warnings.extend(self.periods.lock().iter().filter_map(PeriodStatus::warning));
+        warnings
+    }
+
+    fn tables_running_out(&self) -> Vec<String> {
+        let periods = self.periods.lock();
+        let ending = periods.iter().filter(|status| status.warning().is_some());
+        ending.map(|status| status.table.clone()).collect()
+    }
+
+    /// Returns the costliest shapes and the latest slow statements, with shortened texts.
+    fn reported_statements(&self) -> Statements {
+        let mut statements = self.statistics.snapshot(REPORTED_STATEMENTS_MAX);
+        let shapes = statements.shapes.iter_mut().map(|totals| &mut totals.shape);
+        let slow = statements.slow.iter_mut().map(|slow| &mut slow.shape);
+        shapes.chain(slow).for_each(shorten_shape);
+        statements
     }
 
     /// Returns the proxy's report to the log store. It uses the results of the last health checks.
@@ -171,6 +202,9 @@ impl Cluster {
             running: true,
             clients: self.sessions.all().len(),
             problems: self.readiness_problems(),
+            warnings: self.warnings(),
+            tables_running_out: self.tables_running_out(),
+            statements: self.reported_statements(),
             databases: self
                 .database_statuses()
                 .into_iter()
@@ -265,6 +299,21 @@ impl Proxy {
         self.cluster()
             .map(|cluster| cluster.readiness_problems())
             .unwrap_or_default()
+    }
+
+    /// Returns the differences between the servers, the missing grants, and the tables whose
+    /// periods are running out.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.cluster()
+            .map(|cluster| cluster.warnings())
+            .unwrap_or_default()
+    }
+
+    /// Returns the statistics of the statements, or `None` in single-database relay mode.
+    #[must_use]
+    pub fn statements(&self) -> Option<Statements> {
+        Some(self.cluster()?.statistics.snapshot(usize::MAX))
     }
 
     /// Returns the transaction counters.

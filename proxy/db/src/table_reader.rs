@@ -1,10 +1,8 @@
 //! A plain client connection, with which tools read tables of a MySQL or MariaDB server.
 
 use crate::DataSource;
-use crate::backend::{Backend, BackendError, ConnectionOptions};
+use crate::backend::{Backend, BackendError};
 
-/// The number of the collation `utf8mb4_general_ci`.
-const UTF8MB4: u8 = 45;
 /// MySQL's `ER_NO_SUCH_TABLE`.
 const NO_SUCH_TABLE: u16 = 1146;
 
@@ -33,7 +31,7 @@ impl TableReader {
     pub async fn connect(url: &str, user: &str, password: &str) -> Result<Self, ReadError> {
         let source = DataSource::from_url(url, user, password)
             .map_err(|error| ReadError(error.to_string()))?;
-        let mut backend = Backend::connect(0, &source, ConnectionOptions::new(0, UTF8MB4)).await?;
+        let mut backend = Backend::connect_internal(0, &source).await?;
         let start = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
         backend.run_control(&[start]).await?;
         Ok(Self(backend))

@@ -1,6 +1,6 @@
 //! Tests of reloads and DistSQL on one proxy, and of DDL that another proxy has run.
 
-use diwan_proxy_db::{Proxy, StartOptions};
+use diwan_proxy_db::{Proxy, StartOptions, load_settings};
 use diwan_testkit::eventually;
 
 use crate::sessions::integer_parameter;
@@ -245,4 +245,29 @@ fn a_restart_keeps_distsql_and_verifies_changed_files() {
         "{error}"
     );
     restart(&format!("{original}props: {{verify-rule-changes: false}}")).unwrap();
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_change_of_another_file_keeps_the_rules_of_distsql() {
+    let running = RunningProxy::start("changes_files");
+    let directory = running.folder.path();
+    let text = std::fs::read_to_string(directory.join("database-bank.yaml")).unwrap();
+    let (rules, users) = text.split_at(text.find("authority:").unwrap());
+    write_config(directory, rules);
+    let reload_with = |users: &str| {
+        std::fs::write(directory.join("global.yaml"), users).unwrap();
+        let (settings, _) = load_settings(directory).unwrap();
+        running.runtime.block_on(running.proxy.reload(settings))
+    };
+    reload_with(users).unwrap();
+
+    let mut client = running.client();
+    client.query_ok(&table_rule_sql("CREATE", 1, 2));
+    client.query_ok("CREATE TABLE visit (id INT)");
+    client.query_ok("INSERT INTO visit VALUES (0), (1)");
+
+    reload_with(&format!("{users}  - user: bob@%\n    password: bob\n")).unwrap();
+    let mut bob = TestClient::connect(running.address, "bob", "bob", "bank").unwrap();
+    assert_eq!(bob.query_text("SELECT COUNT(*) FROM visit"), "2");
 }

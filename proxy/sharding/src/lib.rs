@@ -35,6 +35,7 @@ mod route;
 mod route_template;
 mod rules;
 mod schema;
+mod shape;
 mod syntax;
 
 pub use catalog::{CatalogRead, CatalogRows, DDL_RECORD_PREFIX};
@@ -45,12 +46,13 @@ pub use merge::{Column, Format, Merger, RowMerge, Step, write_row};
 pub use placement::{PlacementCheck, Requirement};
 pub use plan::*;
 pub use planner::{
-    Federation, Fragment, FragmentRows, JoinKeys, Keys, LimitedWrite, Planner, Qualifier, Subquery,
-    Worker, WriteStep, is_invalid_date, json_expression,
+    ConnectionState, Federation, Fragment, FragmentRows, JoinKeys, Keys, LimitedWrite, Planner,
+    Qualifier, Subquery, Worker, WriteStep, is_invalid_date, json_expression,
 };
 pub use privileges::Denial;
 pub use protection::{Backfill, Protected, ResultRules, ValueError, ValueRule};
 pub use rewrite::RewrittenStatement;
 pub use route_template::{RouteTemplate, TextSettings};
-pub use rules::{Diagnostic, Options, Rules};
+pub use rules::{Diagnostic, NewTable, Options, PeriodOutlook, PeriodPlan, Rules, TableState};
 pub use schema::{NAMES_QUERY, SCHEMA_QUERY, Schema};
+pub use shape::statement_shape;

@@ -57,6 +57,9 @@ pub struct Context {
     /// Value of LAST_INSERT_ID() and `@@last_insert_id`. The proxy updates it from
     /// [`Plan::generated_key`] or from the server's OK packet.
     pub last_insert_id: u64,
+    /// Value of `auto_increment_increment`, by which the generated keys of one statement differ.
+    /// 0 has the effect of 1.
+    pub key_step: u16,
     /// Value of CONNECTION_ID(): the proxy's session ID, not a server's.
     pub connection_id: u64,
     /// Current time in milliseconds since the Unix epoch, used for generated keys.
@@ -70,14 +73,16 @@ pub struct Plan {
     pub action: Action,
     /// The kind of data access.
     pub access: Access,
-    /// Whether the statement leaves state on its connection, such as a temporary table or
-    /// GET_LOCK. The session must then keep that connection.
+    /// Whether the statement may leave state on its connection, such as a temporary table or
+    /// GET_LOCK. [`crate::Planner::connection_states`] describes that state.
     pub pins_connection: bool,
     /// Whether the statement assigns user variables, which the session must read afterwards.
     pub sets_variables: bool,
     /// The first key generated for an INSERT. It is reported in the OK packet and by
     /// LAST_INSERT_ID().
     pub generated_key: Option<u64>,
+    /// Whether the other generated keys cannot be derived from the first one, as drivers do.
+    pub has_key_gaps: bool,
     /// Whether the statement changes the schema. If so, reload it and pass it to
     /// [`crate::Planner::set_schema`].
     pub changes_schema: bool,
@@ -101,6 +106,7 @@ impl Plan {
             pins_connection: false,
             sets_variables: false,
             generated_key: None,
+            has_key_gaps: false,
             changes_schema: false,
             key_probes: Vec::new(),
             last_id: LastId::Unchanged,

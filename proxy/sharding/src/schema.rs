@@ -2,6 +2,7 @@
 
 mod functions;
 mod limits;
+mod procedures;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use crate::Rules;
 use functions::ViewCalls;
 pub(crate) use functions::{FunctionEffect, LOCK_FUNCTIONS, StoredFunction};
 pub(crate) use limits::{declared_type, integer_range, type_length};
+use procedures::StoredProcedure;
 
 /// Query for table metadata. Run it on every data source with the text protocol and pass the rows
 /// to [`Schema::add`], at startup and after each [`crate::Plan::changes_schema`].
@@ -19,15 +21,16 @@ pub const SCHEMA_QUERY: &str = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, COL
 /// Query for the names of indexes, constraints, stored programs and views.
 /// Pass its rows to [`Schema::add_name`], after those of [`SCHEMA_QUERY`].
 ///
-/// The third column is 1 for a CHECK constraint, 2 for a function and 3 for a view. The last two
+/// The third column is 1 for a CHECK constraint, 2 for a function, 3 for a view and 4 for a
+/// procedure. The last two
 /// are the declared data access of a function, and the body of a function or view.
 pub const NAMES_QUERY: &str = "\
     SELECT DISTINCT CAST(TABLE_NAME AS BINARY), CAST(INDEX_NAME AS BINARY), 0, NULL, NULL \
     FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = DATABASE() \
     UNION ALL SELECT CAST(TABLE_NAME AS BINARY), CAST(CONSTRAINT_NAME AS BINARY), CONSTRAINT_TYPE = 'CHECK', NULL, NULL \
     FROM information_schema.TABLE_CONSTRAINTS WHERE TABLE_SCHEMA = DATABASE() \
-    UNION ALL SELECT NULL, CAST(ROUTINE_NAME AS BINARY), IF(ROUTINE_TYPE = 'FUNCTION', 2, 0), \
-    CAST(SQL_DATA_ACCESS AS BINARY), CAST(IF(ROUTINE_TYPE = 'FUNCTION', ROUTINE_DEFINITION, NULL) AS BINARY) \
+    UNION ALL SELECT NULL, CAST(ROUTINE_NAME AS BINARY), IF(ROUTINE_TYPE = 'FUNCTION', 2, 4), \
+    CAST(SQL_DATA_ACCESS AS BINARY), CAST(ROUTINE_DEFINITION AS BINARY) \
     FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() \
     UNION ALL SELECT CAST(TABLE_NAME AS BINARY), CAST(TABLE_NAME AS BINARY), 3, NULL, CAST(VIEW_DEFINITION AS BINARY) \
     FROM information_schema.VIEWS WHERE TABLE_SCHEMA = DATABASE() \
@@ -52,6 +55,8 @@ pub struct Schema {
     programs: HashMap<String, Arc<str>>,
     /// The stored functions, by their lower-case names.
     functions: HashMap<String, StoredFunction>,
+    /// The stored procedures, by their lower-case names.
+    procedures: HashMap<String, StoredProcedure>,
     /// The views, by their lower-case names.
     views: HashMap<String, ViewCalls>,
     /// The views that write or lock when they are read.
@@ -246,6 +251,7 @@ impl Schema {
         const CHECK_CONSTRAINT: &str = "1";
         const FUNCTION: &str = "2";
         const VIEW: &str = "3";
+        const PROCEDURE: &str = "4";
 
         let text =
             |index: usize| Some(String::from_utf8_lossy(row.get(index).copied()??).to_lowercase());
@@ -261,6 +267,9 @@ impl Schema {
                     &text(3).unwrap_or_default(),
                     row.get(4).copied().flatten(),
                 );
+            } else if kind.as_deref() == Some(PROCEDURE) {
+                let procedure = self.procedures.entry(name.clone()).or_default();
+                procedure.add_definition(row.get(4).copied().flatten());
             }
             self.programs.entry(name).or_insert_with(|| source.into());
             return;

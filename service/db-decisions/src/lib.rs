@@ -5,8 +5,13 @@
 pub const NODE_CLASS: &str = "diwan.db";
 /// Name of the log that holds the proxies' shared configuration.
 pub const CONFIGURATION_LOG: &str = "db-configuration";
+/// Name of the log through which a proxy sends `KILL` to the others.
+pub const KILL_LOG: &str = "db-kills";
 /// Prefix of the numbered logs whose snapshot records are the proxies' reports, as JSON.
 pub const REPORT_LOG_PREFIX: &str = "db-report-";
+/// Description of the metric `diwan_db_periods_running_out`, which proxies and nodes both export.
+pub const RUNNING_OUT_HELP: &str =
+    "Whether the periods of an INTERVAL table end soon or cannot be extended (1) or not (0)";
 
 pub mod role;
 mod state;

@@ -1,6 +1,8 @@
 //! The node role that stores the XA decisions of database proxies (`diwan db --cluster`) in a
 //! replicated log.
 
+use std::collections::BTreeSet;
+
 use axum::{Json, Router};
 use bytes::Bytes;
 use diwan_core_cold::ColdSort as _;
@@ -15,7 +17,10 @@ use diwan_wire_admin::routes::db as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use tokio::runtime::Handle;
 
-use crate::{CONFIGURATION_LOG, NODE_CLASS, NodeLogStatus, NodeLogs, REPORT_LOG_PREFIX};
+use crate::{
+    CONFIGURATION_LOG, KILL_LOG, NODE_CLASS, NodeLogStatus, NodeLogs, REPORT_LOG_PREFIX,
+    RUNNING_OUT_HELP,
+};
 
 const GROUP: &str = "db";
 /// Age of its last report after which a proxy is shown as stopped, in milliseconds.
@@ -91,9 +96,30 @@ impl Running for NodeLogs {
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
-        let bytes: u64 = self.status().iter().map(|log| log.bytes).sum();
+        let logs = self.status();
+        let bytes: u64 = logs.iter().map(|log| log.bytes).sum();
         let help = "Size of the database proxies' decision logs on this node, in bytes";
-        Box::pin(async move { readings.add("diwan_db_kept_bytes", help, &[], bytes as f64) })
+        readings.add("diwan_db_kept_bytes", help, &[], bytes as f64);
+
+        // The node's alert then fires even if nothing scrapes the proxies.
+        let report_logs = logs
+            .iter()
+            .filter(|log| log.name.starts_with(REPORT_LOG_PREFIX));
+        let tables: BTreeSet<String> = report_logs
+            .filter_map(parse_proxy_report)
+            .filter(|report| report.running)
+            .flat_map(|report| report.tables_running_out)
+            .collect();
+        for table in &tables {
+            let labels = [("table", table.as_str())];
+            readings.add(
+                "diwan_db_periods_running_out",
+                RUNNING_OUT_HELP,
+                &labels,
+                1.0,
+            );
+        }
+        Box::pin(async {})
     }
 }
 
@@ -117,9 +143,9 @@ async fn list_proxies(logs: NodeLogs, call: ApiRequest) -> Reply<ProxyList> {
     reports.cold_sort_by_key(|report| (report.name.clone(), std::cmp::Reverse(report.reported_ms)));
     reports.dedup_by(|older, newer| older.name == newer.name);
 
-    let matching_logs = other_logs
-        .into_iter()
-        .filter(|log| log.name != CONFIGURATION_LOG && query.matches(&log.name));
+    let matching_logs = other_logs.into_iter().filter(|log| {
+        ![CONFIGURATION_LOG, KILL_LOG].contains(&&*log.name) && query.matches(&log.name)
+    });
     let matching_logs = matching_logs.map(|log| ProxyLog {
         log: log.name,
         owner: log.owner,

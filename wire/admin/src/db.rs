@@ -40,9 +40,15 @@ pub struct ProxyReport {
     pub clients: usize,
     /// The reasons why the proxy is not ready.
     pub problems: Vec<String>,
+    /// Differences between the servers, missing grants, and periods that are running out.
+    pub warnings: Vec<String>,
     pub databases: Vec<Database>,
     /// Up to 100 transactions that are prepared or decided, but have not finished.
     pub transactions: Vec<OpenTransaction>,
+    /// The tables whose periods end soon or cannot be extended, as `DATABASE.TABLE`.
+    pub tables_running_out: Vec<String>,
+    /// The 10 costliest shapes and the 10 latest slow statements, each cut at 300 characters.
+    pub statements: Statements,
 }
 
 /// The response to `GET /status` at a proxy.
@@ -53,6 +59,55 @@ pub struct ProxyStatus {
     pub clients: ClientCounts,
     pub databases: Vec<Database>,
     pub transactions: TransactionCounts,
+    /// The reasons why the proxy is not ready.
+    pub problems: Vec<String>,
+    /// Differences between the servers, missing grants, and periods that are running out.
+    pub warnings: Vec<String>,
+}
+
+/// The response to `GET /statements` at a proxy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Statements {
+    /// The shapes, with the highest total time first.
+    pub shapes: Vec<StatementShape>,
+    /// The latest slow statements, with the newest first.
+    pub slow: Vec<SlowStatement>,
+    pub slow_total: u64,
+    /// Number of shapes that were removed because the table was full.
+    pub evicted_shapes: u64,
+}
+
+/// The totals of the statements that differ only in their values.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct StatementShape {
+    pub database: String,
+    /// The text of the statements, with `?` for each value.
+    pub shape: String,
+    pub calls: u64,
+    pub errors: u64,
+    pub total_us: u64,
+    pub max_us: u64,
+    /// Number of shards reached, summed over all calls.
+    pub shards: u64,
+    /// Number of rows copied into temporary tables, summed over all calls.
+    pub copied_rows: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SlowStatement {
+    pub finished_ms: u64,
+    pub database: String,
+    pub user: String,
+    pub shape: String,
+    pub duration_us: u64,
+    pub shards: u64,
+    pub copied_rows: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { common, poll, translate } from "../../lib";
+  import { common, formatDuration, formatNumber, poll, translate } from "../../lib";
   import type { Database, ProxyList } from "../../lib/api";
   import { Badge, Page, Table, Time } from "../../ui";
   import { m, transactionStates } from "./messages";
@@ -11,6 +11,17 @@
   const running = $derived(list.data?.reports.filter((proxy) => proxy.running) ?? []);
   const sources = $derived(running.flatMap(({ name, databases }) => databases.map((source) => ({ ...source, proxy: name }))));
   const transactions = $derived(running.flatMap(({ name, transactions }) => transactions.map((open) => ({ ...open, proxy: name }))));
+
+  const shapes = $derived(
+    running
+      .flatMap(({ name, statements }) => statements.shapes.map((totals) => ({ ...totals, proxy: name })))
+      .sort((left, right) => right.total_us - left.total_us),
+  );
+  const slow = $derived(
+    running
+      .flatMap(({ name, statements }) => statements.slow.map((statement) => ({ ...statement, proxy: name })))
+      .sort((left, right) => right.finished_ms - left.finished_ms),
+  );
 
   const numeric = (title: string) => ({ title, numeric: true });
 
@@ -42,6 +53,9 @@
           {#each proxy.problems as problem (problem)}<div class="muted small">{problem}</div>{/each}
         {:else}
           <Badge tone="good">{m.running}</Badge>
+        {/if}
+        {#if proxy.running}
+          {#each proxy.warnings as warning, index (index)}<div class="small"><Badge tone="warn">{m.warning}</Badge> {warning}</div>{/each}
         {/if}
       </td>
       <td class="num">{proxy.epoch}</td>
@@ -84,6 +98,48 @@
         <td class="mono">{open.proxy}</td>
         <td><Badge tone={open.state === "foreign" ? "bad" : "warn"}>{translate(transactionStates, open.state)}</Badge></td>
         <td>{open.databases.join(", ")}</td>
+      {/snippet}
+    </Table>
+
+    <Table
+      label={m.shapes}
+      heading
+      prefix="shapes"
+      rows={shapes}
+      columns={[m.statement, m.proxy, ...[m.calls, m.errors, m.totalTime, m.meanTime, m.shardsPerCall, m.copiedRows].map(numeric)]}
+      key={(totals) => String(shapes.indexOf(totals))}
+      empty={m.noStatements}
+    >
+      {#snippet row(totals)}
+        {@const calls = Math.max(totals.calls, 1)}
+        <td><span class="mono">{totals.shape}</span> <span class="muted small">{totals.database}</span></td>
+        <td class="mono">{totals.proxy}</td>
+        <td class="num">{formatNumber(totals.calls)}</td>
+        <td class="num">{formatNumber(totals.errors)}</td>
+        <td class="num">{formatDuration(totals.total_us / 1000)}</td>
+        <td class="num">{formatDuration(totals.total_us / calls / 1000)}</td>
+        <td class="num">{formatNumber(totals.shards / calls)}</td>
+        <td class="num">{formatNumber(totals.copied_rows)}</td>
+      {/snippet}
+    </Table>
+
+    <Table
+      label={m.slow}
+      heading
+      prefix="slow"
+      rows={slow}
+      columns={[m.statement, m.proxy, m.user, m.finished, ...[m.time, m.shards, m.copiedRows].map(numeric)]}
+      key={(statement) => String(slow.indexOf(statement))}
+      empty={m.noSlowStatements}
+    >
+      {#snippet row(statement)}
+        <td><span class="mono">{statement.shape}</span> <span class="muted small">{statement.database}</span></td>
+        <td class="mono">{statement.proxy}</td>
+        <td>{statement.user}</td>
+        <td><Time ms={statement.finished_ms} relative /></td>
+        <td class="num">{formatDuration(statement.duration_us / 1000)}</td>
+        <td class="num">{statement.shards}</td>
+        <td class="num">{formatNumber(statement.copied_rows)}</td>
       {/snippet}
     </Table>
   {/if}

@@ -9,6 +9,7 @@ export const m = defineMessages({
   proxy: ["Proxy", "代理"],
   running: ["Running", "运行中"],
   degraded: ["Degraded", "部分不可用"],
+  warning: ["Warning", "警告"],
   stopped: ["Stopped", "已停止"],
   epoch: ["Rules version", "规则版本"],
   clients: ["Clients", "客户端"],
@@ -29,6 +30,23 @@ export const m = defineMessages({
   transactions: ["Unfinished transactions", "未完成的事务"],
   transaction: ["Transaction", "事务"],
   noTransactions: ["No transaction is unfinished", "没有未完成的事务"],
+
+  shapes: ["Costliest statements", "耗时最多的语句"],
+  statement: ["Statement", "语句"],
+  calls: ["Calls", "调用次数"],
+  errors: ["Errors", "错误数"],
+  totalTime: ["Total time", "总耗时"],
+  meanTime: ["Mean time", "平均耗时"],
+  shardsPerCall: ["Shards per call", "每次访问的分片数"],
+  copiedRows: ["Copied rows", "复制的行数"],
+  noStatements: ["No statement has run", "尚未执行任何语句"],
+
+  slow: ["Slow statements", "慢语句"],
+  user: ["User", "用户"],
+  finished: ["Finished", "结束时间"],
+  time: ["Time", "耗时"],
+  shards: ["Shards", "分片数"],
+  noSlowStatements: ["No statement was slow", "没有慢语句"],
 });
 
 export const transactionStates = defineMessages({

@@ -15,20 +15,13 @@ use tokio::time::{Instant, timeout};
 
 use super::breaker::{InterruptibleStream, Interruption};
 use super::pool::PoolSlot;
+use super::profile::ConnectionProfile;
 use super::statements::{Statement, StatementCache};
 use super::variables::{Variables, concat_bytes, is_server_maintained};
 use crate::DataSource;
 use crate::login::{LoginError, connect_and_read_handshake, log_in_to_server};
 use crate::packets::{MESSAGE_BYTES_MAX, PacketStream};
 
-/// Statement that enables session state tracking, so that the server reports changes of variables,
-/// schema and transaction state. It also makes the server wait for an hour instead of a minute for
-/// its result to be read, because the proxy may read the results of other shards first.
-const ENABLE_SESSION_TRACKING: &[u8] = b"SET SESSION net_write_timeout = 3600, session_track_system_variables = '*', session_track_schema = ON, session_track_transaction_info = 'STATE'";
-
-/// Statement without which MySQL rejects temporary tables in an XA transaction. It requires the
-/// SESSION_VARIABLES_ADMIN privilege, and everything else works without it.
-const DISABLE_XA_DETACH: &str = "SET xa_detach_on_prepare = OFF";
 /// Timeout for statements that the proxy issues itself. The connection is abandoned when it
 /// expires.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -87,6 +80,12 @@ pub(crate) struct ConnectionOptions {
 }
 
 impl ConnectionOptions {
+    /// The options for the proxy's own queries. 45 is the collation `utf8mb4_general_ci`.
+    pub(crate) const INTERNAL: Self = Self {
+        capabilities: 0,
+        charset: 45,
+    };
+
     pub(crate) fn new(capabilities: u32, charset: u8) -> Self {
         const SEMANTIC_FLAGS: u32 =
             Capabilities::FOUND_ROWS | Capabilities::IGNORE_SPACE | Capabilities::LOCAL_FILES;
@@ -126,8 +125,7 @@ pub(crate) struct Backend {
     pub(crate) id: u32,
     pub(crate) kind: ConnectionOptions,
     pub(crate) variables: Arc<Variables>,
-    /// The `SET` statement for the session variables of the data source's URL, if there are any.
-    initial_variables: Option<Vec<u8>>,
+    pub(super) profile: ConnectionProfile,
     /// Number of outstanding responses.
     pub(super) pending_responses: usize,
     /// Statement that starts a transaction, to be sent with the next command.
@@ -154,21 +152,31 @@ pub(crate) struct Backend {
     /// Pool slot that this connection occupies.
     pub(super) slot: Option<PoolSlot>,
     /// Pool permit, held while a session uses the connection.
-    pub(crate) permit: Option<OwnedSemaphorePermit>,
+    pub(super) permit: Option<OwnedSemaphorePermit>,
     /// The server's `max_allowed_packet`, if known. The server closes a connection that sends a
     /// larger command.
     pub(crate) command_bytes_max: usize,
 }
 
 impl Backend {
+    /// Opens a connection for the proxy's own queries, outside the pools.
+    pub(crate) async fn connect_internal(
+        source_index: usize,
+        source: &DataSource,
+    ) -> Result<Self, BackendError> {
+        let profile = ConnectionProfile::internal(source);
+        Self::connect(source_index, source, ConnectionOptions::INTERNAL, profile).await
+    }
+
     /// Connects and logs in.
     ///
     /// An error packet from the server is returned as [`BackendError::Server`]. Any other failure
     /// to log in is reported as an unavailable data source.
-    pub(crate) async fn connect(
+    pub(super) async fn connect(
         source_index: usize,
         source: &DataSource,
         kind: ConnectionOptions,
+        profile: ConnectionProfile,
     ) -> Result<Self, BackendError> {
         let name: Arc<str> = source.name.as_str().into();
 
@@ -220,13 +228,11 @@ impl Backend {
                 let tls_source = source
                     .with_tls()
                     .ok_or_else(|| map_login_error(LoginError::NeedsTls))?;
-                return Box::pin(Self::connect(source_index, &tls_source, kind)).await;
+                return Box::pin(Self::connect(source_index, &tls_source, kind, profile)).await;
             }
             result => result.map_err(map_login_error)?,
         };
 
-        let assignments =
-            Some(source.session_variables.as_bytes()).filter(|bytes| !bytes.is_empty());
         let mut backend = Self {
             packets: PacketStream::new(transport.into_duplex()),
             source: source_index,
@@ -234,7 +240,7 @@ impl Backend {
             id: handshake.connection,
             kind,
             variables: Arc::default(),
-            initial_variables: assignments.map(|bytes| concat_bytes(&[b"SET ", bytes])),
+            profile,
             pending_responses: 0,
             pending_begin: None,
             sent_begin: None,
@@ -253,20 +259,8 @@ impl Backend {
             command_bytes_max: usize::MAX,
         };
 
-        backend.initialise().await?;
+        backend.apply_profile().await?;
         Ok(backend)
-    }
-
-    async fn initialise(&mut self) -> Result<(), BackendError> {
-        let mut statements = vec![ENABLE_SESSION_TRACKING.to_vec()];
-        statements.extend(self.initial_variables.clone());
-        self.run_control(&statements).await?;
-        if let Err(error @ BackendError::Lost { .. }) = self.run_control(&[DISABLE_XA_DETACH]).await
-        {
-            return Err(error);
-        }
-        self.changed_variables.clear();
-        Ok(())
     }
 
     pub(super) fn allow_interruption(&mut self, interruption: Arc<Interruption>) {
@@ -313,6 +307,24 @@ impl Backend {
     /// Returns whether the open transaction may have modified or locked data.
     pub(crate) fn has_written(&self) -> bool {
         SessionChange::has_written(&self.transaction)
+    }
+
+    /// Returns whether the server has rolled back the open transaction after a failed statement.
+    /// An error packet does not report that, and the server's settings decide it.
+    pub(crate) async fn has_ended_transaction(&mut self) -> bool {
+        if self.pending_begin.is_some() || self.has_locked_tables() {
+            return false;
+        }
+
+        let response = async {
+            self.send_query(b"DO 0").await?;
+            self.discard_response().await
+        };
+        match response.await {
+            Ok(done) => done.status & ServerStatus::IN_TRANSACTION == 0,
+            // An XA branch that was rolled back rejects further statements.
+            Err(error) => matches!(error.error_number(), Some(1399 | 1402 | 1613 | 1614)),
+        }
     }
 
     /// Returns whether `LOCK TABLES` is in effect.
@@ -696,7 +708,7 @@ impl Backend {
             "SET character_set_client = {id}, character_set_results = {id}, collation_connection = {id}"
         );
         match self.run_control(&[names]).await {
-            Ok(()) | Err(BackendError::Server(_)) => self.initialise().await,
+            Ok(()) | Err(BackendError::Server(_)) => self.apply_profile().await,
             Err(error) => Err(error),
         }
     }

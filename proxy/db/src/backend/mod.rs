@@ -4,13 +4,15 @@ mod begin;
 mod breaker;
 mod connection;
 mod pool;
+mod profile;
 mod statements;
 mod variables;
 
 pub(crate) use breaker::{CircuitBreaker, INTERRUPTED};
 pub(crate) use connection::{Backend, BackendError, ConnectionOptions, ResponseStart, Row};
-pub(crate) use pool::Pool;
 pub use pool::PoolCounts;
+pub(crate) use pool::{Admission, Pool};
+pub(crate) use profile::DISABLE_XA_DETACH;
 pub(crate) use variables::{Variables, concat_bytes};
 
 /// Returns whether the value of a system variable such as `read_only` enables it.

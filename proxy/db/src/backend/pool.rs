@@ -5,6 +5,10 @@
 //! A connection belongs to the core that opened it, where its responses arrive. A session on that
 //! core therefore wakes no other thread. `maxPoolSize` applies to all cores together, so cores
 //! borrow connections from each other once it is reached.
+//!
+//! Only a session without any connection waits for the limit. Sessions that waited while they held
+//! connections could block each other, so they get an additional connection instead. A connection
+//! that is pinned to a session does not count either, because that session may stay idle for hours.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -12,20 +16,26 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::breaker::{CircuitBreaker, INTERRUPTED};
 use super::connection::{Backend, BackendError, ConnectionOptions};
+use super::profile::ConnectionProfile;
 use super::variables::Variables;
 use crate::DataSource;
 
 /// Maximum wait for a free connection. Matches ShardingSphere's `connectionTimeoutMilliseconds`.
 const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum wait of a session that holds other connections, before it gets an additional one.
+const HOLDER_TIMEOUT: Duration = Duration::from_millis(100);
+/// Time without a free connection after which a pool with waiting sessions is exhausted.
+const EXHAUSTED_AFTER: Duration = Duration::from_secs(2);
 /// Idle time after which a pooled connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct SourcePool {
     source: DataSource,
+    profile: ConnectionProfile,
     breaker: Arc<CircuitBreaker>,
     /// Permits for sessions to check out a connection.
     checkout_permits: Arc<Semaphore>,
@@ -34,12 +44,61 @@ struct SourcePool {
     /// Idle connections of each core, with the most recently used last.
     idle: Vec<Mutex<Vec<Backend>>>,
     command_bytes_max: AtomicUsize,
+    queue: Mutex<WaitQueue>,
+    /// The number of connections beyond the limit, as the number of references to this value.
+    additional: Arc<()>,
 }
 
-/// A permit for one open connection to a data source, tied to a core.
+/// The sessions that wait for a connection.
+#[derive(Default)]
+struct WaitQueue {
+    sessions: usize,
+    /// The time since which sessions have waited, and none has got a connection.
+    stalled_since: Option<Instant>,
+}
+
+/// Counts a session in a [`WaitQueue`] until it is dropped.
+struct Waiter<'a>(&'a Mutex<WaitQueue>);
+
+impl<'a> Waiter<'a> {
+    fn join(queue: &'a Mutex<WaitQueue>) -> Self {
+        let mut state = queue.lock();
+        state.sessions += 1;
+        state.stalled_since.get_or_insert_with(Instant::now);
+        Self(queue)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        state.sessions -= 1;
+        if state.sessions == 0 {
+            state.stalled_since = None;
+        }
+    }
+}
+
+/// The place of one open connection in its pool, tied to a core.
 pub(super) struct PoolSlot {
     core: usize,
-    opened: OwnedSemaphorePermit,
+    kind: SlotKind,
+}
+
+enum SlotKind {
+    /// One of the `maxPoolSize` connections.
+    Counted(OwnedSemaphorePermit),
+    /// A connection beyond that limit.
+    Additional(Arc<()>),
+}
+
+/// The behaviour of a checkout if all connections are in use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// The caller holds no other connection, and waits for a free one.
+    Queued,
+    /// The caller holds connections for which others may be waiting.
+    Holder,
 }
 
 /// Connection pools of all data sources.
@@ -56,21 +115,29 @@ pub struct PoolCounts {
     pub in_use: usize,
     /// Number of idle connections.
     pub idle: usize,
+    /// Number of connections in use beyond the limit, which `in_use` includes.
+    pub additional: usize,
+    /// Number of sessions that wait for a connection.
+    pub waiting: usize,
 }
 
 impl Pool {
     pub(crate) fn new(
         sources: &[DataSource],
+        alignment: &str,
         breakers: impl Iterator<Item = Arc<CircuitBreaker>>,
     ) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let new_source_pool = |(source, breaker): (&DataSource, _)| SourcePool {
             breaker,
             source: source.clone(),
+            profile: ConnectionProfile::new(source, Some(alignment)),
             checkout_permits: Arc::new(Semaphore::new(source.connections_max)),
             open_permits: Arc::new(Semaphore::new(source.connections_max)),
             idle: (0..cores).map(|_| Mutex::default()).collect(),
             command_bytes_max: AtomicUsize::new(usize::MAX),
+            queue: Mutex::default(),
+            additional: Arc::default(),
         };
 
         Self {
@@ -81,11 +148,27 @@ impl Pool {
 
     pub(crate) fn counts(&self, source_index: usize) -> PoolCounts {
         let source_pool = &self.source_pools[source_index];
+        let additional = Arc::strong_count(&source_pool.additional) - 1;
         PoolCounts {
-            in_use: source_pool.source.connections_max
+            in_use: source_pool.source.connections_max + additional
                 - source_pool.checkout_permits.available_permits(),
             idle: source_pool.all_idle().map(|idle| idle.len()).sum(),
+            additional,
+            waiting: source_pool.queue.lock().sessions,
         }
+    }
+
+    /// Describes the exhaustion of a data source's connections, if sessions are waiting in vain.
+    pub(crate) fn exhaustion(&self, source_index: usize) -> Option<String> {
+        let SourcePool { source, queue, .. } = &self.source_pools[source_index];
+        let queue = queue.lock();
+        (queue.stalled_since?.elapsed() >= EXHAUSTED_AFTER).then(|| {
+            format!(
+                "all {} connections to {} are in use, and {} sessions wait for one; see SHOW \
+                 SESSIONS, or increase maxPoolSize",
+                source.connections_max, source.name, queue.sessions
+            )
+        })
     }
 
     /// Records the `max_allowed_packet` of a data source.
@@ -101,28 +184,13 @@ impl Pool {
         core: usize,
         options: ConnectionOptions,
         variables: &Arc<Variables>,
+        admission: impl FnOnce() -> Admission,
     ) -> Result<Backend, BackendError> {
         let source_pool = &self.source_pools[source_index];
         // The permits limit the connections in use. Start a timer only if none is free.
-        let permit_result = match source_pool.checkout_permits.clone().try_acquire_owned() {
-            Ok(permit) => Ok(Ok(permit)),
-            Err(_) => {
-                timeout(
-                    CHECKOUT_TIMEOUT,
-                    source_pool.checkout_permits.clone().acquire_owned(),
-                )
-                .await
-            }
-        };
-        let Ok(Ok(permit)) = permit_result else {
-            return Err(BackendError::Unavailable {
-                name: source_pool.source.name.as_str().into(),
-                reason: format!(
-                    "all {} connections were in use for {} s; increase maxPoolSize",
-                    source_pool.source.connections_max,
-                    CHECKOUT_TIMEOUT.as_secs()
-                ),
-            });
+        let permit = match source_pool.checkout_permits.clone().try_acquire_owned() {
+            Ok(permit) => Some(permit),
+            Err(_) => Box::pin(source_pool.wait_for_permit(admission())).await?,
         };
 
         // Idle connections may have been closed by the server, so repeat until one works.
@@ -134,18 +202,25 @@ impl Pool {
                 });
             }
 
-            let idle_or_slot = source_pool
-                .find_idle_or_slot(core, options, variables)
-                .await;
+            let idle_or_slot = match permit {
+                Some(_) => {
+                    source_pool
+                        .find_idle_or_slot(core, options, variables)
+                        .await
+                }
+                None => Err(source_pool.additional_slot(core)),
+            };
             let is_new = idle_or_slot.is_err();
             let mut backend = match idle_or_slot {
                 Ok(backend) => backend,
                 // No idle connection is available, so open a new one in the free slot.
                 Err(slot) => {
                     let interruption = source_pool.breaker.register();
-                    let mut backend =
-                        Box::pin(Backend::connect(source_index, &source_pool.source, options))
-                            .await?;
+                    let SourcePool {
+                        source, profile, ..
+                    } = source_pool;
+                    let connect = Backend::connect(source_index, source, options, profile.clone());
+                    let mut backend = Box::pin(connect).await?;
                     backend.allow_interruption(interruption);
                     backend.slot = Some(slot);
                     backend
@@ -161,7 +236,7 @@ impl Pool {
                 Err(BackendError::Lost { .. }) if !is_new => {}
                 Err(error) => return Err(error),
                 Ok(()) => {
-                    backend.permit = Some(permit);
+                    backend.permit = permit;
                     backend.command_bytes_max = source_pool.command_bytes_max.load(Relaxed);
                     return Ok(backend);
                 }
@@ -169,22 +244,36 @@ impl Pool {
         }
     }
 
-    /// Returns a connection to the pool, or closes it if a response or a transaction is pending.
+    /// Stops counting a connection that a session keeps, so that other sessions can open another.
+    pub(crate) fn set_aside(&self, backend: &mut Backend) {
+        let source_pool = &self.source_pools[backend.source];
+        if let Some(slot) = backend.slot.as_mut().filter(|slot| source_pool.owns(slot)) {
+            *slot = source_pool.additional_slot(slot.core);
+            backend.permit = None;
+        }
+    }
+
+    /// Returns a connection to the pool. Closes it instead if a response or a transaction is
+    /// pending, or if the pool is full.
     pub(crate) fn check_in(&self, mut backend: Backend) {
-        let slots = &self.source_pools[backend.source].open_permits;
-        let is_from_this_pool = |slot: &PoolSlot| Arc::ptr_eq(slot.opened.semaphore(), slots);
-        let is_current =
-            backend.slot.as_ref().is_some_and(is_from_this_pool) && !self.is_retired.load(Relaxed);
-        if !is_current || !backend.is_clean() || !backend.is_autocommit {
+        let source_pool = &self.source_pools[backend.source];
+        if self.is_retired.load(Relaxed) || !backend.is_clean() || !backend.is_autocommit {
             return;
         }
+        let Some(slot) = backend.slot.as_mut().filter(|slot| source_pool.owns(slot)) else {
+            return;
+        };
+        if let SlotKind::Additional(_) = slot.kind {
+            let Ok(opened) = source_pool.open_permits.clone().try_acquire_owned() else {
+                return;
+            };
+            slot.kind = SlotKind::Counted(opened);
+        }
 
+        let core = slot.core;
         backend.mark_idle();
         let permit = backend.permit.take();
-        let core = backend.slot.as_ref().map_or(0, |slot| slot.core);
-        self.source_pools[backend.source]
-            .lock_idle(core)
-            .push(backend);
+        source_pool.lock_idle(core).push(backend);
 
         // The permit is released last, so that its next holder finds the idle connection.
         drop(permit);
@@ -214,6 +303,47 @@ impl Pool {
 }
 
 impl SourcePool {
+    /// Returns a permit, or `None` if the caller may open an additional connection.
+    async fn wait_for_permit(
+        &self,
+        admission: Admission,
+    ) -> Result<Option<OwnedSemaphorePermit>, BackendError> {
+        let _waiter = Waiter::join(&self.queue);
+        let time_limit = match admission {
+            Admission::Queued => CHECKOUT_TIMEOUT,
+            Admission::Holder => HOLDER_TIMEOUT,
+        };
+
+        match timeout(time_limit, self.checkout_permits.clone().acquire_owned()).await {
+            Ok(Ok(permit)) => {
+                self.queue.lock().stalled_since = Some(Instant::now());
+                Ok(Some(permit))
+            }
+            _ if admission == Admission::Holder => Ok(None),
+            _ => Err(BackendError::Unavailable {
+                name: self.source.name.as_str().into(),
+                reason: format!(
+                    "all {} connections were in use for {} s; increase maxPoolSize",
+                    self.source.connections_max,
+                    CHECKOUT_TIMEOUT.as_secs()
+                ),
+            }),
+        }
+    }
+
+    fn additional_slot(&self, core: usize) -> PoolSlot {
+        let kind = SlotKind::Additional(self.additional.clone());
+        PoolSlot { core, kind }
+    }
+
+    /// Returns whether a connection was opened by this pool, and not by one that it has replaced.
+    fn owns(&self, slot: &PoolSlot) -> bool {
+        match &slot.kind {
+            SlotKind::Counted(opened) => Arc::ptr_eq(opened.semaphore(), &self.open_permits),
+            SlotKind::Additional(marker) => Arc::ptr_eq(marker, &self.additional),
+        }
+    }
+
     fn lock_idle(&self, core: usize) -> MutexGuard<'_, Vec<Backend>> {
         let idle = &self.idle[core % self.idle.len()];
         idle.lock()
@@ -239,7 +369,8 @@ impl SourcePool {
             }
 
             if let Ok(opened) = self.open_permits.clone().try_acquire_owned() {
-                return Err(PoolSlot { core, opened });
+                let kind = SlotKind::Counted(opened);
+                return Err(PoolSlot { core, kind });
             }
             if let Some(borrowed) = self.all_idle().find_map(take_match) {
                 return Ok(borrowed);

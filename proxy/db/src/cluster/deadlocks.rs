@@ -23,13 +23,26 @@ const LOCK_WAITS_QUERY: &str = "SELECT r.trx_mysql_thread_id, b.trx_mysql_thread
      JOIN information_schema.INNODB_TRX r ON r.trx_id = w.requesting_trx_id \
      JOIN information_schema.INNODB_TRX b ON b.trx_id = w.blocking_trx_id";
 /// Lock wait query for MySQL 8, which has no `INNODB_LOCK_WAITS` table.
-const LOCK_WAITS_QUERY_MYSQL: &str = "SELECT waiting_pid, blocking_pid FROM sys.innodb_lock_waits";
+const LOCK_WAITS_QUERY_MYSQL: &str = "SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id FROM performance_schema.data_lock_waits w \
+     JOIN information_schema.INNODB_TRX r ON r.trx_id = w.REQUESTING_ENGINE_TRANSACTION_ID \
+     JOIN information_schema.INNODB_TRX b ON b.trx_id = w.BLOCKING_ENGINE_TRANSACTION_ID";
 
 /// A session that is in a transaction and is waiting for a database response.
 #[derive(Clone, Debug)]
 struct WaitingSession {
     session: u32,
     since: Instant,
+}
+
+/// Returns the pairs of a waiting and a blocking connection ID on one server.
+pub(super) async fn query_lock_waits(
+    backend: &mut Backend,
+) -> Result<Vec<Vec<Option<Vec<u8>>>>, BackendError> {
+    match backend.query_rows(LOCK_WAITS_QUERY.as_bytes()).await {
+        // MySQL reports lock waits in different tables than MariaDB.
+        Err(BackendError::Server(_)) => backend.query_rows(LOCK_WAITS_QUERY_MYSQL.as_bytes()).await,
+        other => other,
+    }
 }
 
 /// Checks for deadlocks periodically until the cluster is dropped.
@@ -86,7 +99,7 @@ impl Cluster {
         connections: &mut HashMap<usize, Backend>,
     ) -> Result<(), BackendError> {
         let (waiting, owners) = self.waiting_sessions();
-        let waits = self.query_lock_waits(connections, &owners).await?;
+        let waits = self.query_session_waits(connections, &owners).await?;
         let Some(cycle) = find_cycle(&waits) else {
             return Ok(());
         };
@@ -128,7 +141,7 @@ impl Cluster {
 
     /// Queries the lock waits of all reachable primaries, and returns them as pairs of the waiting
     /// and the blocking session. `owners` maps a data source and a connection ID to a session.
-    async fn query_lock_waits(
+    async fn query_session_waits(
         self: &Arc<Self>,
         connections: &mut HashMap<usize, Backend>,
         owners: &HashMap<(usize, u32), u32>,
@@ -140,16 +153,7 @@ impl Cluster {
                 // Bypass the pool, because the waiting sessions may have exhausted it.
                 None => self.connect(source).await?,
             };
-            let rows = match backend.query_rows(LOCK_WAITS_QUERY.as_bytes()).await {
-                // MySQL reports lock waits in different tables than MariaDB.
-                Err(BackendError::Server(_)) => {
-                    backend
-                        .query_rows(LOCK_WAITS_QUERY_MYSQL.as_bytes())
-                        .await?
-                }
-                other => other?,
-            };
-
+            let rows = query_lock_waits(&mut backend).await?;
             connections.insert(source, backend);
 
             let session_of = |value: &Option<Vec<u8>>| {

@@ -70,6 +70,24 @@ pub(super) async fn remove_expired(cluster: Weak<Cluster>) {
     }
 }
 
+/// Returns the lag that a replica reports, or `None` if the server is not a replica.
+pub(super) async fn query_lag(
+    backend: &mut Backend,
+) -> Result<Option<Option<Vec<u8>>>, BackendError> {
+    match backend
+        .query_column(b"SHOW SLAVE STATUS", "Seconds_Behind_Master")
+        .await
+    {
+        // MySQL 8.4 and later support only the new name of the statement.
+        Err(error) if error.error_number() == Some(1064) => {
+            backend
+                .query_column(b"SHOW REPLICA STATUS", "Seconds_Behind_Source")
+                .await
+        }
+        status => status,
+    }
+}
+
 impl Cluster {
     /// Checks a data source once, and returns the connection for the next check.
     async fn check_source(&self, source: usize, connection: Option<Backend>) -> Option<Backend> {
@@ -233,20 +251,7 @@ impl Cluster {
     }
 
     async fn measure_lag(&self, backend: &mut Backend) -> Result<Lag, BackendError> {
-        let mut status = backend
-            .query_column(b"SHOW SLAVE STATUS", "Seconds_Behind_Master")
-            .await;
-        // MySQL 8.4 and later support only the new name of the statement.
-        if status
-            .as_ref()
-            .is_err_and(|error| error.error_number() == Some(1064))
-        {
-            status = backend
-                .query_column(b"SHOW REPLICA STATUS", "Seconds_Behind_Source")
-                .await;
-        }
-
-        let reason = match status {
+        let reason = match query_lag(backend).await {
             Ok(Some(seconds)) => {
                 let seconds = seconds.and_then(|text| String::from_utf8_lossy(&text).parse().ok());
                 return Ok(seconds.map_or(Lag::Stopped, Lag::Seconds));

@@ -5,6 +5,7 @@ mod deadlocks;
 mod health;
 mod health_checks;
 mod interrupt;
+mod periods;
 mod placement;
 mod recovery;
 mod replicas;
@@ -13,6 +14,7 @@ mod schemas;
 mod server_profile;
 mod shared_log_tasks;
 mod start;
+mod survey;
 mod write_gate;
 
 use std::path::PathBuf;
@@ -25,19 +27,20 @@ use parking_lot::{Mutex, RwLock};
 use tokio::task::JoinSet;
 
 use crate::Settings;
-use crate::backend::{Backend, BackendError, ConnectionOptions, Pool};
+use crate::backend::{Admission, Backend, BackendError, ConnectionOptions, Pool};
 use crate::live::{ChangeError, Lease};
 use crate::session::{Dialect, SessionRegistry};
+use crate::statistics::Statistics;
 use crate::xa::{DecisionLogs, OpenError, SharedLogs};
 pub(crate) use database::Database;
 pub(crate) use health::{Lag, SourceHealth};
+pub(crate) use periods::{PeriodStatus, period_key};
 pub(crate) use placement::{ScanMode, Verification};
 pub(crate) use replicas::{ReadPreference, ReplicaGroup};
 use server_profile::SessionDefaults;
 pub(crate) use server_profile::has_mode;
+pub use survey::{Finding, survey_servers};
 
-/// Collation ID of `utf8mb4`, used for the proxy's internal queries.
-const UTF8MB4: u8 = 45;
 /// Startup options that are not part of the ShardingSphere configuration.
 #[derive(Clone, Debug, Default)]
 pub struct StartOptions {
@@ -127,6 +130,11 @@ pub(crate) struct Cluster {
     pub(crate) recovery_logs: Option<Arc<DecisionLogs>>,
     pub(crate) sessions: Arc<SessionRegistry>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) statistics: Arc<Statistics>,
+    /// The result of the last survey of the servers' settings and grants.
+    pub(crate) findings: Arc<Mutex<Vec<Finding>>>,
+    /// The result of the last check of the tables with periods.
+    pub(crate) periods: Arc<Mutex<Vec<PeriodStatus>>>,
     /// Handshake sent to clients, derived from that of the first reachable database.
     pub(crate) greeting: ServerHandshake,
     /// SQL dialect of the servers, which determines the comments that they execute.
@@ -165,15 +173,24 @@ impl Cluster {
 
     /// Opens a connection outside the pools.
     pub(crate) async fn connect(&self, source: usize) -> Result<Backend, BackendError> {
-        Backend::connect(
-            source,
-            &self.settings.sources[source],
-            Self::internal_connection_options(),
-        )
-        .await
+        Backend::connect_internal(source, &self.settings.sources[source]).await
     }
 
-    pub(crate) fn internal_connection_options() -> ConnectionOptions {
-        ConnectionOptions::new(0, UTF8MB4)
+    /// Checks out a connection for the proxy's own queries. Return it to [`Self::scratch`].
+    pub(crate) async fn check_out_internal(
+        &self,
+        source: usize,
+        core: usize,
+    ) -> Result<Backend, BackendError> {
+        let variables = Arc::default();
+        self.scratch
+            .check_out(
+                source,
+                core,
+                ConnectionOptions::INTERNAL,
+                &variables,
+                || Admission::Queued,
+            )
+            .await
     }
 }

@@ -278,15 +278,7 @@ async fn scan_rows(
     sql: &str,
     mut visit: impl FnMut(Vec<Option<Vec<u8>>>),
 ) -> Result<(), BackendError> {
-    let mut backend = cluster
-        .scratch
-        .check_out(
-            source,
-            0,
-            Cluster::internal_connection_options(),
-            &Arc::default(),
-        )
-        .await?;
+    let mut backend = cluster.check_out_internal(source, 0).await?;
     let outcome = backend
         .for_each_row(sql.as_bytes(), |_, row| visit(row))
         .await;

@@ -71,15 +71,18 @@ impl Cluster {
 
         let availability = |member: &usize| self.health[*member].lock_observed_state().availability;
         let members: Vec<_> = group.members.iter().map(availability).collect();
-        // A replica that is still applying changes may not have all prepared branches yet.
+        let is_former_fenced = availability(&former) == Availability::ReadOnly;
+        let is_eligible = |member: &usize| match self.health[*member].lock_observed_state().lag {
+            // A replica that is still applying changes may not have all prepared branches yet.
+            Lag::Seconds(1..) => false,
+            // A replica that is still connected to its source has not been promoted. That source
+            // may only be paused, unless it is known to be read-only.
+            Lag::Seconds(0) => *member == former || is_former_fenced,
+            Lag::Stopped | Lag::Unknown => true,
+        };
         let elected = only_writable(&members)
             .map(|position| group.members[position])
-            .filter(|member| {
-                !matches!(
-                    self.health[*member].lock_observed_state().lag,
-                    Lag::Seconds(1..)
-                )
-            });
+            .filter(is_eligible);
         let Some(elected) = elected else {
             self.health[former].accepts_writes.store(false, Relaxed);
             return false;
@@ -131,7 +134,11 @@ impl Cluster {
 
     fn missing_primary_error(&self, name: &str, group: &ReplicaGroup) -> ServerError {
         let describe = |member: &usize| {
-            let state = match self.health[*member].lock_observed_state().availability {
+            let observed = self.health[*member].lock_observed_state();
+            let is_replicating =
+                *member != group.primary() && matches!(observed.lag, Lag::Seconds(_));
+            let state = match observed.availability {
+                Availability::Writable if is_replicating => "writable but still replicating",
                 Availability::Unchecked | Availability::Down => "unreachable",
                 Availability::ReadOnly => "read-only",
                 Availability::Writable => "writable",

@@ -216,21 +216,13 @@ impl Cluster {
     }
 
     /// Runs queries on a connection without a session's settings.
-    async fn query_catalog<const N: usize>(
+    pub(super) async fn query_catalog<const N: usize>(
         &self,
         source: usize,
         core: usize,
         queries: [&str; N],
     ) -> Result<[Rows; N], BackendError> {
-        let mut backend = self
-            .scratch
-            .check_out(
-                source,
-                core,
-                Self::internal_connection_options(),
-                &Arc::default(),
-            )
-            .await?;
+        let mut backend = self.check_out_internal(source, core).await?;
         let mut results = [const { Rows::new() }; N];
         for (rows, sql) in results.iter_mut().zip(queries) {
             *rows = backend.query_rows(sql.as_bytes()).await?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use diwan_proxy_sharding::Options;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use parking_lot::MutexGuard;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::task::JoinSet;
@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::server_profile::wait_for_server_profile;
 use super::{
     Cluster, Database, SourceHealth, StartError, StartOptions, deadlocks, health_checks, schemas,
-    shared_log_tasks,
+    shared_log_tasks, survey,
 };
 use crate::backend::Pool;
 use crate::live::Lease;
@@ -124,6 +124,10 @@ impl Cluster {
 
         let dialect = Dialect::from_version(&greeting.version);
         let databases = logical_databases(&settings, options, dialect, former);
+        // An operator who assigns worker IDs may have given the high ones to other proxies.
+        if options.logs.is_some() || options.worker.or(settings.worker).is_none() {
+            databases[0].planner.keys().borrow_high_workers();
+        }
         if let Some(logs) = logs.as_ref().filter(|_| former.is_none()) {
             shared_log_tasks::start_shared_log_tasks(logs, databases[0].planner.keys()).await;
         }
@@ -133,9 +137,11 @@ impl Cluster {
             .map(|former| former.health.clone())
             .unwrap_or_default();
         health.resize_with(settings.sources.len(), Arc::default);
+        let alignment = defaults.alignment_statement();
         let new_pool = || {
             Pool::new(
                 &settings.sources,
+                &alignment,
                 health.iter().map(|health| health.breaker.clone()),
             )
         };
@@ -152,6 +158,9 @@ impl Cluster {
             recovery_logs: logs,
             sessions: former.map_or_else(Arc::default, |former| former.sessions.clone()),
             counters: former.map_or_else(Arc::default, |former| former.counters.clone()),
+            statistics: former.map_or_else(Arc::default, |former| former.statistics.clone()),
+            findings: former.map_or_else(Arc::default, |former| former.findings.clone()),
+            periods: former.map_or_else(Arc::default, |former| former.periods.clone()),
             schema_version: former
                 .map_or_else(Arc::default, |former| former.schema_version.clone()),
             lease: former.map_or_else(new_lease, |former| former.lease.clone()),
@@ -205,7 +214,7 @@ impl Cluster {
         )
         .await;
 
-        self.read_schemas(&self.primaries(), 0).await;
+        join(self.read_schemas(&self.primaries(), 0), self.survey()).await;
     }
 
     fn spawn_monitors(self: &Arc<Self>) {
@@ -216,7 +225,8 @@ impl Cluster {
         }
 
         monitors.spawn(health_checks::remove_expired(Arc::downgrade(self)));
-        if self.logs.is_some() {
+        monitors.spawn(survey::survey_periodically(Arc::downgrade(self)));
+        if self.primaries().len() > 1 {
             monitors.spawn(deadlocks::monitor_deadlocks(Arc::downgrade(self)));
         }
     }

@@ -22,7 +22,7 @@ const DATABASE_KEYS: [&str; 5] = [
 /// A configuration file, without its comments and formatting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConfigFile {
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(super) text: String,
 }
 

@@ -9,6 +9,7 @@ mod reader;
 mod url;
 
 use std::fmt;
+use std::time::Duration;
 
 pub(crate) use file::{
     ConfigFile, content_fingerprint, edit_database, export_database, omits_changes,
@@ -188,6 +189,8 @@ pub struct Settings {
     pub worker: Option<u16>,
     /// Whether a change to these settings is rejected if it would misplace existing rows.
     pub verifies_changes: bool,
+    /// The duration from which a statement is written to the slow log.
+    pub slow_statement: Duration,
     /// The files from which the settings were read.
     pub(crate) files: Vec<ConfigFile>,
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use diwan_core_cold::ColdSort as _;
 use diwan_core_document::{Entry, Node, TAG, Value, parse};
@@ -12,6 +13,8 @@ use super::database::DatabaseSection;
 use super::{ConfigFile, Diagnostic, FederationBudget, Settings, Severity, TransactionKind, User};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// The default of `slow-statement-ms`.
+const SLOW_STATEMENT_MS: u64 = 1000;
 
 /// Top-level ShardingSphere keys that are accepted but ignored.
 const IGNORED_KEYS: [&str; 10] = [
@@ -48,6 +51,7 @@ pub(super) struct ConfigReader {
     budget: FederationBudget,
     worker: Option<u16>,
     skips_verification: bool,
+    slow_statement_ms: Option<u64>,
     files: Vec<ConfigFile>,
 }
 
@@ -107,6 +111,9 @@ fn build_settings(
         budget: reader.budget,
         worker: reader.worker,
         verifies_changes: !reader.skips_verification,
+        slow_statement: Duration::from_millis(
+            reader.slow_statement_ms.unwrap_or(SLOW_STATEMENT_MS),
+        ),
         files: reader.files,
     };
     Ok((settings, reader.diagnostics))
@@ -272,6 +279,7 @@ impl ConfigReader {
             let limit = match &*entry.key {
                 "federation-max-rows" => &mut self.budget.rows,
                 "federation-max-bytes" => &mut self.budget.bytes,
+                "slow-statement-ms" => self.slow_statement_ms.insert(SLOW_STATEMENT_MS),
                 "verify-rule-changes" => {
                     self.skips_verification = scalar_text(&entry.node) == "false";
                     continue;

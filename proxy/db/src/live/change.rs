@@ -29,6 +29,9 @@ impl LiveConfig {
                 return Err(ChangeError::OutdatedFiles);
             }
 
+            if stored.is_based_on(&loaded) {
+                stored.record_file_origins(&loaded);
+            }
             if *loaded != files || !stored.includes(&files) {
                 stored.load(files.clone());
             } else if !stored.is_based_on(&files) {
@@ -80,7 +83,7 @@ impl LiveConfig {
         Ok(())
     }
 
-    async fn apply_change(
+    pub(super) async fn apply_change(
         &self,
         edit: impl FnOnce(&mut StoredConfig) -> Result<(), ChangeError>,
     ) -> Result<(), StartError> {
@@ -121,8 +124,15 @@ impl LiveConfig {
         let new = Cluster::new(stored.settings()?, &self.options, Some(&current)).await?;
 
         // The first configuration and unchanged files need no verification.
-        if former.files.is_empty() || former.files == stored.files || !new.settings.verifies_changes
-        {
+        let is_change = !former.files.is_empty() && former.files != stored.files;
+        if is_change && !new.settings.verifies_changes {
+            tracing::warn!(
+                "verify-rule-changes is false, so the stored rows are not checked: a query on all \
+                 shards also counts the rows that a copy has left behind. Find them with `diwan \
+                 db check --rows`"
+            );
+        }
+        if !is_change || !new.settings.verifies_changes {
             return self
                 .publish(Transition::Configure {
                     base: &base,

@@ -12,8 +12,10 @@
 mod change;
 mod error;
 mod follow;
+mod kills;
 mod lease;
 mod members;
+mod periods;
 mod shared_config;
 mod stored;
 
@@ -55,6 +57,8 @@ pub(crate) struct LiveConfig {
     loaded_files: Mutex<Vec<ConfigFile>>,
     /// Lock that is held while this proxy changes the configuration.
     changing: Mutex<()>,
+    /// Lock that is held while this proxy changes the shared `KILL` requests.
+    editing_kills: Mutex<()>,
     /// Wakes the task that follows the shared configuration.
     published: Arc<Notify>,
     tasks: Mutex<JoinSet<()>>,
@@ -129,6 +133,7 @@ impl LiveConfig {
             require_databases(&applied.stored, &settings)?;
         }
 
+        applied.stored.extend_periods(&mut settings);
         let cluster = Cluster::new(settings, options, None).await?;
         cluster.activate(None).await;
         cluster.suspend_writes(&applied.version.suspended).await;
@@ -140,6 +145,7 @@ impl LiveConfig {
             applied: Mutex::new(applied),
             loaded_files: Mutex::new(files.clone()),
             changing: Mutex::default(),
+            editing_kills: Mutex::default(),
             published: Arc::default(),
             tasks: Mutex::default(),
             runtime: Handle::current(),
@@ -151,6 +157,7 @@ impl LiveConfig {
                 Arc::downgrade(&live),
                 logs.clone(),
             ));
+            tasks.spawn(kills::follow_kills(Arc::downgrade(&live), logs.clone()));
             tasks.spawn(follow::evict_expired_peers_periodically(
                 Arc::downgrade(&live),
                 logs.clone(),
@@ -179,11 +186,21 @@ impl LiveConfig {
                 }
             }
         }
+
+        live.start_periods().await;
         Ok(live)
     }
 
     pub(crate) fn cluster(&self) -> Arc<Cluster> {
         self.cluster.read().clone()
+    }
+
+    /// Returns the ID that distinguishes this proxy from the others, if it has one.
+    pub(crate) fn worker_id(&self) -> Option<u16> {
+        let cluster = self.cluster();
+        let logs = cluster.recovery_logs.as_ref();
+        let assigned = logs.and_then(|logs| Some(logs.own_log().number?.worker));
+        assigned.or(self.options.worker)
     }
 
     fn proxy_id(&self) -> &str {

@@ -1,5 +1,6 @@
 //! The stored form of a configuration, and its file in the data directory.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -7,6 +8,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::ChangeError;
+use crate::cluster::period_key;
 use crate::config::{ConfigFile, content_fingerprint, read_files};
 use crate::{Settings, Severity};
 
@@ -20,6 +22,16 @@ pub(super) struct StoredConfig {
     pub(super) files: Vec<ConfigFile>,
     /// Fingerprints of the operator's files that have been loaded, with the most recent last.
     origins: Vec<String>,
+    /// The fingerprint of each of the files that were loaded last, by its name.
+    #[serde(default)]
+    file_origins: BTreeMap<String, String>,
+    /// The start of the last period that `createAhead` has added, by `DATABASE.TABLE`.
+    #[serde(default)]
+    pub(super) periods: BTreeMap<String, String>,
+}
+
+fn file_fingerprint(file: &ConfigFile) -> String {
+    content_fingerprint(std::slice::from_ref(file))
 }
 
 impl StoredConfig {
@@ -33,35 +45,77 @@ impl StoredConfig {
         self.origins.last() == Some(&content_fingerprint(files))
     }
 
-    /// Replaces the configuration with the operator's files, unless those have not changed.
+    /// Records the files that were loaded last.
+    pub(super) fn record_file_origins(&mut self, files: &[ConfigFile]) {
+        let origin = |file: &ConfigFile| (file.name.clone(), file_fingerprint(file));
+        self.file_origins = files.iter().map(origin).collect();
+    }
+
+    /// Replaces the stored files with those that the operator has changed. The others keep the
+    /// changes of DistSQL.
     pub(super) fn load(&mut self, files: Vec<ConfigFile>) {
         if self.is_based_on(&files) {
             return;
         }
-        if !self.files.is_empty() && !self.is_based_on(&self.files) && self.files != files {
-            tracing::warn!("the changed files replace the configuration that DistSQL has edited");
+
+        let mut merged = Vec::new();
+        for file in &files {
+            let origin = self.file_origins.get(&file.name);
+            let stored = self.files.iter().find(|stored| stored.name == file.name);
+            let edited_copy = stored.filter(|stored| match origin {
+                Some(origin) => *origin != file_fingerprint(stored),
+                None => !self.is_based_on(&self.files),
+            });
+
+            match edited_copy {
+                Some(edited) if origin == Some(&file_fingerprint(file)) => {
+                    merged.push(edited.clone())
+                }
+                Some(edited) if edited != file => {
+                    tracing::warn!(
+                        file = file.name,
+                        "the changed file replaces the one that DistSQL has edited"
+                    );
+                    merged.push(file.clone());
+                }
+                _ => merged.push(file.clone()),
+            }
         }
 
         self.origins.push(content_fingerprint(&files));
         self.origins
             .drain(..self.origins.len().saturating_sub(ORIGINS_MAX));
-        self.files = files;
+        self.record_file_origins(&files);
+        self.files = merged;
+    }
+
+    /// Adds the data nodes that `createAhead` has created to the rules.
+    pub(super) fn extend_periods(&self, settings: &mut Settings) {
+        for database in &mut settings.databases {
+            let until = |table: &str| self.periods.get(&period_key(&database.name, table));
+            database
+                .rules
+                .extend_periods(|table| until(table).map(String::as_str));
+        }
     }
 
     pub(super) fn settings(&self) -> Result<Settings, ChangeError> {
-        read_files(&self.files)
-            .map(Settings::pooled)
-            .map_err(|diagnostics| {
-                let errors = diagnostics
-                    .into_iter()
-                    .filter(|diagnostic| diagnostic.severity == Severity::Error);
-                ChangeError::Invalid(
-                    errors
-                        .map(|error| error.text)
-                        .collect::<Vec<_>>()
-                        .join("; "),
-                )
-            })
+        let mut settings =
+            read_files(&self.files)
+                .map(Settings::pooled)
+                .map_err(|diagnostics| {
+                    let errors = diagnostics
+                        .into_iter()
+                        .filter(|diagnostic| diagnostic.severity == Severity::Error);
+                    ChangeError::Invalid(
+                        errors
+                            .map(|error| error.text)
+                            .collect::<Vec<_>>()
+                            .join("; "),
+                    )
+                })?;
+        self.extend_periods(&mut settings);
+        Ok(settings)
     }
 
     pub(super) fn read(directory: &Path) -> Result<Option<Self>, ChangeError> {
@@ -77,8 +131,8 @@ impl StoredConfig {
     pub(super) fn write(&self, directory: &Path) -> Result<(), ChangeError> {
         // Without other proxies, older files at the next start are a deliberate change.
         let stored = Self {
-            files: self.files.clone(),
             origins: Vec::from_iter(self.origins.last().cloned()),
+            ..self.clone()
         };
 
         let path = directory.join(FILE_NAME);

@@ -17,7 +17,7 @@ pub(super) struct StatementBinding {
     schema_version: u64,
     settings: TextSettings,
     /// The database for which the statement was prepared. A later `USE` does not change it.
-    database_name: String,
+    pub(super) database_name: String,
     /// Index of that database in the cluster.
     database_index: usize,
     execution: Execution,

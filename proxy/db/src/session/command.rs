@@ -38,9 +38,17 @@ impl Session {
                 self.handle.begin_activity(Some(argument));
                 self.prepare_statement(payload.slice(1..)).await?;
             }
-            Code::STMT_EXECUTE => self.execute_statement(payload).await?,
-            // Box this large future so that it does not increase the future size of every command.
-            Code::STMT_BULK_EXECUTE => Box::pin(self.execute_bulk(payload)).await?,
+            Code::STMT_EXECUTE | Code::STMT_BULK_EXECUTE => {
+                let measurement = self.measure_prepared(payload)?;
+                let outcome = if *code == Code::STMT_EXECUTE {
+                    self.execute_statement(payload).await
+                } else {
+                    // This large future must not increase the future size of every command.
+                    Box::pin(self.execute_bulk(payload)).await
+                };
+                self.record_statement(measurement, &outcome);
+                outcome?;
+            }
             Code::STMT_FETCH => self.fetch(payload).await?,
             Code::STMT_SEND_LONG_DATA => self.add_long_data(payload),
             Code::STMT_CLOSE => self.close_statement(payload),
@@ -76,7 +84,7 @@ impl Session {
                     .iter()
                     .rev()
                     .fold(0, |id, byte| id << 8 | u64::from(*byte));
-                self.kill_session(id, false)?;
+                Box::pin(self.kill_session(id, false)).await?;
                 self.send_ok();
             }
             Code::RESET_CONNECTION => {
@@ -109,7 +117,9 @@ impl Session {
             if !rest.is_empty() {
                 self.client.status |= ServerStatus::MORE_RESULTS;
             }
+            let measurement = self.measure_text(statement);
             let outcome = self.run_text_statement(statement).await;
+            self.record_statement(measurement, &outcome);
             self.client.status &= !ServerStatus::MORE_RESULTS;
             outcome?;
 
@@ -198,7 +208,7 @@ impl Session {
             }
             Command::Nothing => {}
             Command::Use(name) => return self.use_database(&name),
-            Command::Kill { id, query } => self.kill_session(id, query)?,
+            Command::Kill { id, query } => self.kill_session(id, query).await?,
             Command::ShowDatabases => return self.show_databases(format).await,
             Command::ShowProcesses => return self.show_processes(format).await,
             Command::ShowDiagnostics => return self.show_diagnostics(sql, format).await,
@@ -287,30 +297,6 @@ impl Session {
         self.select_database(selected);
         self.send_ok();
         Ok(SessionFlow::Command)
-    }
-
-    /// Handles `KILL`. A session may also kill itself.
-    fn kill_session(&mut self, id: u64, only_query: bool) -> Result<(), CommandError> {
-        let Some(session) = self.cluster.sessions.get(id) else {
-            let text = format!("Unknown thread id: {id}");
-            return Err(ServerError::new(1094, b"HY000", text).into());
-        };
-        if session.user() != self.user.name && !self.user.is_admin {
-            let text = format!("You are not owner of thread {id}");
-            return Err(ServerError::new(1095, b"HY000", text).into());
-        }
-
-        tracing::info!(
-            session = id,
-            by = self.handle.id,
-            only_query,
-            "killing a session or its query"
-        );
-        if !only_query {
-            session.kill();
-        }
-        self.cluster.cancel_statement(&session);
-        Ok(())
     }
 
     /// Handles `COM_FIELD_LIST`. The argument is a table name, a zero byte and a pattern that only

@@ -34,6 +34,13 @@ impl Session {
     ) -> Result<(), CommandError> {
         if let Some(key) = self.first_stored_key(plan, done).await? {
             (done.insert_id, self.context.last_insert_id) = (key, key);
+            // A driver would derive wrong keys from the first one, and derives none from 0.
+            if plan.has_key_gaps {
+                done.insert_id = 0;
+                let text = "The generated keys are not reported, because they are not \
+                    consecutive; insert fewer rows in one statement";
+                self.add_warning(text.to_owned());
+            }
             return Ok(());
         }
 

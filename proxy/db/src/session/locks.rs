@@ -9,8 +9,6 @@ use diwan_wire_mysql::OkPacket;
 use super::statement::send_part;
 use super::{CommandError, Session};
 
-const LOCK_TABLES_PIN: &str = "LOCK TABLES";
-
 impl Session {
     pub(super) fn has_table_locks(&self) -> bool {
         self.held
@@ -45,7 +43,7 @@ impl Session {
                 self.unlock_tables().await?;
                 return Err(error);
             }
-            self.pin_connections(&[source], LOCK_TABLES_PIN.as_bytes());
+            self.pin_connection(source, b"LOCK TABLES", &[]);
         }
 
         Ok(OkPacket::default())
@@ -65,11 +63,11 @@ impl Session {
             {
                 failure = Some(error);
             }
-            held.pin.take_if(|pin| pin == LOCK_TABLES_PIN);
+            held.pin.take_if(|pin| pin.states.is_empty());
             held.backend.is_locked = false;
         }
 
-        self.pin_connections(&[], &[]);
+        self.publish_pins();
         match failure {
             Some(error) => Err(self.handle_backend_error(error).await),
             None => Ok(()),

@@ -4,7 +4,7 @@
 //!
 //! - A session holds no connection between transactions, so a few connections serve many clients.
 //!   Its variables are replayed on the next connection (`Variables`). State that cannot be
-//!   replayed, such as a temporary table or `GET_LOCK`, pins the connection to the session.
+//!   replayed, such as a temporary table or a named lock, pins the connection while it lasts.
 //! - A connection with a transaction branch stays with its session until the branch has finished,
 //!   and is closed if that is uncertain. It must not be reset: after a connection with a prepared
 //!   branch is reset, MariaDB returns OK to `XA COMMIT` without committing.
@@ -23,11 +23,13 @@ mod error;
 mod federation;
 mod idle;
 mod keys;
+mod kill;
 mod literals;
 mod locks;
 mod merge;
 mod new_shards;
 mod parameters;
+mod pins;
 mod prepared;
 mod privileges;
 mod protection;
@@ -39,6 +41,7 @@ mod settings;
 mod show;
 mod snapshot;
 mod statement;
+mod statistics;
 mod transaction;
 mod user_variables;
 mod write;
@@ -61,13 +64,16 @@ use crate::backend::{Backend, BackendError, ConnectionOptions, Variables};
 use crate::cluster::{Cluster, Database};
 use crate::live::LiveConfig;
 use crate::packets::PacketStream;
+use crate::statistics::StatementWork;
 use crate::xa::Branch;
 
 use client::Client;
 pub(crate) use comments::Dialect;
 pub(crate) use error::CommandError;
+pub(crate) use kill::{KillOutcome, KillRequest};
 pub(crate) use registry::{SHOWN_STATEMENT_BYTES_MAX, SessionHandle, SessionRegistry};
 use transaction::Transaction;
+pub(crate) use transaction::quote_identifier;
 
 /// Default idle timeout of a session, equal to MariaDB's default `wait_timeout`.
 const DEFAULT_IDLE_TIMEOUT_SECONDS: u64 = 28_800;
@@ -82,8 +88,7 @@ pub(crate) struct HeldConnection {
     branch: Option<Option<Branch>>,
     /// Whether a statement of the open transaction has modified data.
     has_changed: bool,
-    /// The statement that pinned this connection to the session.
-    pin: Option<String>,
+    pin: Option<pins::Pin>,
 }
 
 /// Whether a session reads the next command or closes.
@@ -118,8 +123,8 @@ pub(crate) struct Session {
     /// Characteristics that `SET TRANSACTION` specified for the next transaction.
     next_characteristics: Option<Vec<u8>>,
     held: BTreeMap<usize, HeldConnection>,
-    /// The statement that pinned a connection which has since been lost.
-    lost_pin: Option<String>,
+    /// Whether a pinned connection has been lost, together with its state.
+    has_lost_pin: bool,
     prepared: prepared::PreparedStatements,
     /// Level, code and message of each `SHOW WARNINGS` row for the last statement.
     diagnostics: Vec<Vec<Option<Vec<u8>>>>,
@@ -127,6 +132,8 @@ pub(crate) struct Session {
     proxy_warnings: u16,
     /// Whether `COMMIT RELEASE` or `ROLLBACK RELEASE` has requested a disconnect.
     is_released: bool,
+    /// The work of the current statement so far.
+    work: StatementWork,
 }
 
 /// Removes the session from the registry, regardless of how it finished.
@@ -184,11 +191,12 @@ impl Session {
             transaction: None,
             next_characteristics: None,
             held: BTreeMap::new(),
-            lost_pin: None,
+            has_lost_pin: false,
             prepared: prepared::PreparedStatements::default(),
             diagnostics: Vec::new(),
             proxy_warnings: 0,
             is_released: false,
+            work: StatementWork::default(),
         };
 
         session.reset_context();
@@ -279,7 +287,7 @@ impl Session {
         }
 
         self.client.packets.flush().await?;
-        if self.handle.is_close_requested() || self.lost_pin.is_some() {
+        if self.handle.is_close_requested() || self.has_lost_pin {
             Ok(SessionFlow::End)
         } else {
             Ok(next)
@@ -325,8 +333,9 @@ impl Session {
             }
             None => {
                 let pool = &self.cluster.pool;
+                let admission = || self.handle.admission();
                 let backend = pool
-                    .check_out(source, self.core, self.kind, &self.variables)
+                    .check_out(source, self.core, self.kind, &self.variables, admission)
                     .await?;
                 HeldConnection {
                     backend,
@@ -408,24 +417,9 @@ impl Session {
     fn hold_connection(&mut self, held: HeldConnection) {
         if held.backend.is_ready() {
             self.held.insert(held.backend.source, held);
-        } else if let Some(pin) = held.pin {
-            self.lost_pin = Some(pin);
+        } else {
+            self.has_lost_pin |= held.pin.is_some();
         }
-    }
-
-    /// Pins the connections to `sources` to this session.
-    fn pin_connections(&mut self, sources: &[usize], sql: &[u8]) {
-        let sql_prefix = String::from_utf8_lossy(&sql[..sql.len().min(60)]).into_owned();
-        for source in sources {
-            if let Some(held) = self.held.get_mut(source) {
-                held.pin.get_or_insert_with(|| sql_prefix.clone());
-            }
-        }
-        self.handle.activity().pins = self
-            .held
-            .values()
-            .filter_map(|connection| connection.pin.clone())
-            .collect();
     }
 
     /// Returns all connections that the session no longer needs to the pool.

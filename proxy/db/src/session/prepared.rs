@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use diwan_proxy_sharding::{Access, Action, Column, Format, RouteTemplate};
@@ -17,6 +17,7 @@ use super::cursor::Cursor;
 use super::result_filter::ResultFilter;
 use super::{CommandError, Session};
 use crate::packets::MESSAGE_BYTES_MAX;
+use crate::statistics::ShapeTotals;
 
 /// Maximum number of prepared statements per session. MariaDB's `max_prepared_stmt_count` has the
 /// same value but applies to all connections together.
@@ -31,6 +32,8 @@ const LAST_STATEMENT_ID: u32 = u32::MAX;
 pub(super) struct PreparedStatement {
     pub(super) sql: Bytes,
     pub(super) binding: StatementBinding,
+    /// The statistics of the statement's shape, unless they have been evicted.
+    pub(super) totals: Weak<ShapeTotals>,
     has_columns: bool,
     pub(super) types: Vec<(u8, bool)>,
     /// Data received for each parameter through `COM_STMT_SEND_LONG_DATA`.
@@ -134,6 +137,7 @@ impl Session {
         let statement = PreparedStatement {
             binding: self.new_binding(&sql),
             sql,
+            totals: Weak::new(),
             has_columns: !columns.is_empty(),
             types: Vec::new(),
             long_data: vec![None; placeholders],

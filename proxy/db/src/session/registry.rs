@@ -5,12 +5,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
+use diwan_core_random::random;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::backend::Admission;
+
 /// Maximum length of the statement text shown to other sessions, in bytes.
 pub(crate) const SHOWN_STATEMENT_BYTES_MAX: usize = 1024;
+
+/// Number of bits of a session ID that follow the 10 bits of the worker ID. Some drivers read the
+/// ID as a signed 32-bit number.
+const COUNTER_BITS: u32 = 21;
 
 /// The current activity of a session.
 #[derive(Debug)]
@@ -53,6 +60,15 @@ pub(crate) struct SessionHandle {
 impl SessionHandle {
     pub(crate) fn activity(&self) -> MutexGuard<'_, SessionActivity> {
         self.activity.lock()
+    }
+
+    /// Returns how the session may wait for a further connection.
+    pub(crate) fn admission(&self) -> Admission {
+        if self.activity().backends.is_empty() {
+            Admission::Queued
+        } else {
+            Admission::Holder
+        }
     }
 
     pub(crate) fn user(&self) -> String {
@@ -108,10 +124,23 @@ impl SessionHandle {
 }
 
 /// All sessions, keyed by the ID that `CONNECTION_ID()` returns.
-#[derive(Default)]
 pub(crate) struct SessionRegistry {
     next: AtomicU32,
+    /// The prefix of the IDs of a proxy that has no worker ID.
+    random_prefix: u16,
     sessions: Mutex<BTreeMap<u32, Arc<SessionHandle>>>,
+}
+
+/// The counter starts at a random value, so that a client's late `KILL` does not hit a session of a
+/// restarted proxy.
+impl Default for SessionRegistry {
+    fn default() -> Self {
+        Self {
+            next: AtomicU32::new(random() as u32),
+            random_prefix: random() as u16 % 1024,
+            sessions: Mutex::default(),
+        }
+    }
 }
 
 impl SessionRegistry {
@@ -119,10 +148,12 @@ impl SessionRegistry {
         self.sessions.lock()
     }
 
-    /// Allocates a connection ID for a handshake.
-    pub(crate) fn allocate_connection_id(&self) -> u32 {
+    /// Allocates a connection ID for a handshake. The ID starts with the proxy's worker ID, so that
+    /// no other proxy has the same one.
+    pub(crate) fn allocate_connection_id(&self, worker: Option<u16>) -> u32 {
+        let prefix = u32::from(worker.unwrap_or(self.random_prefix)) << COUNTER_BITS;
         loop {
-            let id = self.next.fetch_add(1, Relaxed).wrapping_add(1);
+            let id = prefix | (self.next.fetch_add(1, Relaxed) % (1 << COUNTER_BITS));
             if id != 0 && !self.sessions().contains_key(&id) {
                 return id;
             }

@@ -133,7 +133,7 @@ impl Session {
     /// Handles an assignment to `sql_select_limit`. The maximum value means that there is no limit.
     async fn set_select_limit(&mut self, assignment: &Assignment) -> Result<(), CommandError> {
         let limit = match &*self.evaluate_assignment(assignment).await? {
-            "DEFAULT" => u64::MAX,
+            "DEFAULT" => self.cluster.defaults.select_limit.unwrap_or(u64::MAX),
             value => value
                 .parse::<i128>()
                 .map_err(|_| invalid_value_error("sql_select_limit", value))?
@@ -315,6 +315,7 @@ impl Session {
         self.context = Context {
             connection_id: self.handle.id.into(),
             found_rows: Some(0),
+            select_limit: self.cluster.defaults.select_limit,
             default_database: self.context.default_database.take(),
             ..Context::default()
         };
@@ -357,6 +358,10 @@ impl Session {
         let collation = unquoted_value("character_set_client")
             .and_then(|name| defaults.collations.get(&name).copied());
         context.collation = collation.unwrap_or(self.kind.charset.into());
+
+        let key_step = unquoted_value("auto_increment_increment")
+            .and_then(|step| String::from_utf8_lossy(&step).parse().ok());
+        context.key_step = key_step.unwrap_or(defaults.key_step);
 
         let seconds = unquoted_value("wait_timeout")
             .and_then(|seconds| String::from_utf8_lossy(&seconds).parse().ok());

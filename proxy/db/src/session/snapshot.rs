@@ -10,6 +10,7 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::databases::contains_name;
+use super::pins::Pin;
 use super::transaction::TransactionScope;
 use super::{CommandError, Session};
 use crate::backend::BackendError;
@@ -27,7 +28,7 @@ impl Session {
     pub(super) async fn begin_snapshot(&mut self, is_read_only: bool) -> Result<(), CommandError> {
         // A dump tool takes this lock first. It would block the commits that must finish, and the
         // log position that it protects describes only one of the servers.
-        let is_read_lock = |pin: &String| pin.to_ascii_uppercase().contains("WITH READ LOCK");
+        let is_read_lock = |pin: &Pin| pin.reason.to_ascii_uppercase().contains("WITH READ LOCK");
         if self
             .held
             .values()

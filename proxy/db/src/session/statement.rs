@@ -27,6 +27,8 @@ const SCHEMA_ERRORS: [u16; 3] = [1054, 1136, 1146];
 /// server.
 const CONNECTION_ERRORS: [u16; 3] = [1053, 1158, 1429];
 const READ_ONLY_ERROR: u16 = 1290;
+/// `ER_DUP_ENTRY`, which is frequent and never rolls back a transaction.
+const DUPLICATE_KEY_ERROR: u16 = 1062;
 /// `ER_EMPTY_QUERY`.
 const EMPTY_QUERY_ERROR: u16 = 1065;
 
@@ -321,9 +323,9 @@ impl Session {
             .run_on_healthy_sources(&plan, parts, &mut sources, sql, parameters)
             .await;
 
-        // A statement that has failed may also have left state on its connections.
-        if plan.pins_connection {
-            self.pin_connections(&sources, sql);
+        if self.may_change_pins(&plan) {
+            let parameters = parameters.unwrap_or_default();
+            Box::pin(self.update_pins(&plan, &sources, sql, parameters)).await;
         }
         if plan.sets_variables {
             let read_back = Box::pin(self.read_back_user_variables(sources[0], sql)).await;
@@ -435,6 +437,7 @@ impl Session {
         };
 
         self.reject_non_atomic_write(sources, plan.access, sql)?;
+        self.work.shards += parts.len() as u64;
         if let Some(guard) = &plan.guard {
             Box::pin(self.check_guard(guard, parameters)).await?;
         }
@@ -656,6 +659,12 @@ impl Session {
 
         if was_in_transaction && is_aborted {
             self.roll_back().await;
+        } else if was_in_transaction
+            && error
+                .error_number()
+                .is_some_and(|number| number != DUPLICATE_KEY_ERROR)
+        {
+            Box::pin(self.follow_server_rollback()).await;
         }
         self.convert_backend_error(error, was_in_transaction)
     }
@@ -667,7 +676,7 @@ impl Session {
     ) -> CommandError {
         let client_error = error.to_client_error();
         match error {
-            BackendError::Lost { .. } if was_in_transaction || self.lost_pin.is_some() => {
+            BackendError::Lost { .. } if was_in_transaction || self.has_lost_pin => {
                 CommandError::Fatal(client_error)
             }
             _ => CommandError::Recoverable(client_error),

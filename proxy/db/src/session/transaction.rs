@@ -271,11 +271,26 @@ impl Session {
                     self.held.insert(source, held);
                     continue;
                 }
-                if let Some(pin) = &held.pin {
-                    self.lost_pin = Some(pin.clone());
-                }
+                self.has_lost_pin |= held.pin.is_some();
                 self.cluster.wake_health_check(source);
             }
+        }
+    }
+
+    /// Rolls back the other branches if a server has rolled back its own after a failed statement,
+    /// as `innodb_rollback_on_timeout` causes.
+    pub(super) async fn follow_server_rollback(&mut self) {
+        let mut has_ended = false;
+        for held in self.held.values_mut().filter(|held| held.branch.is_some()) {
+            has_ended = has_ended || held.backend.has_ended_transaction().await;
+        }
+
+        if has_ended && self.cluster.has_mixed_timeout_rules() {
+            // The client cannot know whether its transaction continues, so it must not succeed.
+            self.roll_back_all_branches().await;
+            self.set_scope(TransactionScope::Lost);
+        } else if has_ended {
+            self.roll_back().await;
         }
     }
 
@@ -377,7 +392,12 @@ impl Session {
     /// Commits the local transactions on the databases one after another, which is not atomic.
     /// After the first failure, the remaining ones are rolled back.
     async fn commit_plain(&mut self) -> CommitOutcome {
-        let members: Vec<usize> = self.member_sources().collect();
+        // The locks on the unchanged databases must last until the changes are visible.
+        let (mut members, unchanged): (Vec<usize>, Vec<usize>) = self
+            .member_sources()
+            .partition(|source| self.held[source].has_changed);
+        members.extend(unchanged);
+
         let mut outcome = CommitOutcome::Committed;
         let mut committed_sources = Vec::new();
         for source in members {
@@ -410,21 +430,20 @@ impl Session {
         outcome
     }
 
-    /// Commits an XA transaction. Read-only branches are rolled back first and take no part in the
-    /// commit.
+    /// Commits an XA transaction. Read-only branches take no part in the commit. They are rolled
+    /// back after it, because their shared locks must last until the changes are visible.
     async fn commit_branches(&mut self, mut transaction: XaTransaction) -> CommitOutcome {
         let members: Vec<usize> = self.member_sources().collect();
         let mut writers = Vec::new();
         for source in members {
-            let Some(mut held) = self.held.remove(&source) else {
+            let Some(held) = self.held.remove(&source) else {
                 continue;
             };
             if held.backend.has_written() || held.has_changed {
                 writers.push(held);
-            } else if roll_back_branch(&mut held).await {
+            } else {
                 self.held.insert(source, held);
             }
-            // Losing a read-only connection does not affect the transaction.
         }
 
         let mut parts: Vec<CommitBranch<'_, Backend>> =
@@ -448,10 +467,13 @@ impl Session {
             if held.branch.is_none() && held.backend.is_clean() {
                 held.has_changed = false;
                 self.held.insert(source, held);
-            } else if let Some(pin) = held.pin {
-                self.lost_pin = Some(pin);
+            } else {
+                self.has_lost_pin |= held.pin.is_some();
             }
         }
+
+        // Losing a read-only connection does not affect the transaction.
+        self.roll_back_all_branches().await;
 
         // Hand the transaction over to recovery, which runs with the health checks.
         drop(transaction);

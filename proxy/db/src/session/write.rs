@@ -245,7 +245,14 @@ impl Session {
         if outcome.is_err() && has_savepoint {
             // A partial statement must not be committed. Closing the connection prevents the
             // transaction from committing.
-            control_or_close(lanes, &format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")).await;
+            let undo = [format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")];
+            for backend in lanes.iter_mut().map(|lane| &mut lane.held.backend) {
+                if backend.run_control(&undo).await.is_err()
+                    && !backend.has_ended_transaction().await
+                {
+                    backend.mark_broken();
+                }
+            }
         }
         outcome
     }
@@ -299,36 +306,53 @@ impl Session {
             self.add_server_warnings(rows);
         }
 
-        // The other copies must use the AUTO_INCREMENT value that the first one has generated.
-        let generated_key = if generates_keys {
-            backend.query_number(b"SELECT LAST_INSERT_ID()").await?
+        if generates_keys {
+            let sql =
+                "SELECT LAST_INSERT_ID(), @@auto_increment_increment, @@auto_increment_offset";
+            let sequence = backend.query_control_row(sql).await?;
+            run_with_key_sequence(others, &sequence, parts, parameters).await?;
+            self.context.last_insert_id = sequence[0].parse().unwrap_or_default();
         } else {
-            None
-        };
-
-        let run_others = async {
-            if let Some(generated_key) = generated_key {
-                control_all(others, &format!("SET insert_id = {generated_key}")).await?;
-            }
             let mut outcomes = Outcomes::new();
             run_lanes(others, parts, parameters, false, &mut outcomes).await;
-            collect_responses(outcomes)
-        };
-
-        match (run_others.await, generated_key) {
-            (Ok(_), Some(generated_key)) => self.context.last_insert_id = generated_key,
-            (Ok(_), None) => {}
-            (Err(error), _) => {
-                // An unused `insert_id` would apply to the next INSERT on its connection.
-                others
-                    .iter_mut()
-                    .filter(|_| generated_key.is_some())
-                    .for_each(|lane| lane.held.backend.mark_broken());
-                return Err(error);
-            }
+            collect_responses(outcomes)?;
         }
         Ok(first_responses)
     }
+}
+
+/// Runs the parts so that they generate the AUTO_INCREMENT values of another server, which has
+/// this first key, increment and offset.
+async fn run_with_key_sequence(
+    lanes: &mut [Lane],
+    [first_key, increment, offset]: &[String; 3],
+    parts: &[Part],
+    parameters: Option<&[Parameter]>,
+) -> Result<(), BackendError> {
+    let assign = |increment: &str, offset: &str| {
+        format!("SET auto_increment_increment = {increment}, auto_increment_offset = {offset}")
+    };
+
+    let mut restoring_statements = Vec::new();
+    for lane in lanes.iter_mut() {
+        let sql = "SELECT @@auto_increment_increment, @@auto_increment_offset";
+        let [own_increment, own_offset] = lane.held.backend.query_control_row(sql).await?;
+        restoring_statements.push(assign(&own_increment, &own_offset));
+    }
+
+    let sql = format!("{}, insert_id = {first_key}", assign(increment, offset));
+    let mut outcomes = Outcomes::new();
+    let assigned = control_all(lanes, &sql).await;
+    if assigned.is_ok() {
+        run_lanes(lanes, parts, parameters, false, &mut outcomes).await;
+    }
+
+    // An unused `insert_id` would apply to the next INSERT on its connection.
+    for (lane, sql) in lanes.iter_mut().zip(restoring_statements) {
+        control_or_close(std::slice::from_mut(lane), &format!("{sql}, insert_id = 0")).await;
+        lane.held.backend.changed_variables.clear();
+    }
+    assigned.and(collect_responses(outcomes).map(drop))
 }
 
 /// Keeps the most severe error: a lost connection, then a deadlock rollback, then any other error.

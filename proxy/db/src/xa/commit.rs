@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use diwan_core_cold::ColdSort as _;
 use diwan_wire_mysql::ServerError;
 
 use super::pause::wait_for_resumption;
@@ -182,7 +183,14 @@ async fn commit_prepared_branches<S: XaServer>(
     counters: &Counters,
 ) -> CommitOutcome {
     let id = xa_transaction.id;
-    let results = run_on_all(parts, |branch| vec![format!("XA COMMIT {branch}")]).await;
+    let commit = |branch: &Branch| vec![format!("XA COMMIT {branch}")];
+
+    // A branch that has only locked rows must keep its locks until the changes are visible.
+    parts.cold_sort_by_key(|part| !part.has_changed);
+    let changed_count = parts.partition_point(|part| part.has_changed);
+    let (changed, unchanged) = parts.split_at_mut(changed_count);
+    let mut results = run_on_all(changed, commit).await;
+    results.extend(run_on_all(unchanged, commit).await);
 
     let mut late_sources = Vec::new();
     let mut lost_sources = Vec::new();

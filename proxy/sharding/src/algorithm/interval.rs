@@ -11,6 +11,8 @@ use crate::key::Key;
 
 /// Maximum number of intervals enumerated for a range. Longer ranges are routed to all targets.
 const INTERVALS_MAX: i64 = 10_000;
+/// Maximum number of intervals that a search for periods visits.
+const PERIOD_INTERVALS_MAX: i64 = 200_000;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Interval {
@@ -30,7 +32,35 @@ pub(super) enum Unit {
     Seconds(i64),
 }
 
+/// The time range of one physical table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Period {
+    pub start: DateTime,
+    pub suffix: String,
+}
+
 impl Interval {
+    /// Returns the periods in order, from the one that contains `time`, or else from the first one.
+    /// Successive intervals with the same suffix form one period.
+    pub(crate) fn periods_from(&self, time: DateTime) -> impl Iterator<Item = Period> {
+        let first = self.interval_index(time).unwrap_or(0);
+        let mut previous_suffix = None;
+        (first..first + PERIOD_INTERVALS_MAX)
+            .map_while(|index| self.interval_start(index))
+            .take_while(|start| self.to.is_none_or(|to| *start <= to))
+            .filter_map(move |start| {
+                let suffix = self.suffix.format(start);
+                let is_new = previous_suffix.replace(suffix.clone()).as_ref() != Some(&suffix);
+                is_new.then_some(Period { start, suffix })
+            })
+    }
+
+    /// Returns the end of the last interval, if there is an upper bound.
+    pub(crate) fn end(&self) -> Option<DateTime> {
+        let last = self.interval_index(self.to?)?;
+        self.interval_start(last + 1)
+    }
+
     /// Returns the start of the interval with this index.
     fn interval_start(&self, index: i64) -> Option<DateTime> {
         let amount = index.checked_mul(self.amount)?;

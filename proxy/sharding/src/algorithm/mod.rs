@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::groovy::{ExpressionError, Template};
 use crate::key::Key;
-use interval::Interval;
+pub(crate) use interval::{Interval, Period};
 
 /// The reason why an algorithm cannot map a shard key to a target.
 #[derive(Debug, thiserror::Error)]

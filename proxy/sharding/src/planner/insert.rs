@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::insert_keys::KeyValue;
+use super::insert_keys::{KeyValue, has_gaps};
 use super::shard_selection::Placement;
 use super::{PlanRequest, select};
 use crate::constant::{Literal, is_utf8};
@@ -345,6 +345,7 @@ impl InsertTarget<'_, '_> {
             Some(Value::Integer(key)) => u64::try_from(*key).ok(),
             _ => None,
         };
+        let has_key_gaps = has_gaps(&new_keys, request.context.key_step);
         let mut new_keys = new_keys.into_iter();
 
         // The generated keys of each data node.
@@ -403,6 +404,7 @@ impl InsertTarget<'_, '_> {
 
         let mut plan = request.plan_from_parts(parts, merge, Access::Write);
         plan.generated_key = generated_key;
+        plan.has_key_gaps = has_key_gaps;
 
         // The reported ID depends on the rows that are stored, or else on the last explicit key.
         if request.may_skip_rows(insert) {
@@ -465,9 +467,10 @@ impl InsertTarget<'_, '_> {
         };
 
         let key_count = rows.iter().filter(|row| needs_key(row)).count();
+        let context = request.context;
         let mut keys = request
             .keys
-            .generate_batch(key.generator, request.context.now_ms, key_count)?
+            .generate_batch(key.generator, context.now_ms, key_count, context.key_step)?
             .into_iter();
         Ok(rows
             .iter()

@@ -5,7 +5,7 @@ use crate::constant::Literal;
 use crate::lexer::TokenKind;
 use crate::schema::{Column, Table};
 use crate::syntax::{Expression, Insert, InsertRows};
-use crate::{LastId, Plan};
+use crate::{LastId, Plan, Value};
 
 /// The value that a row gives to a key column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,4 +151,12 @@ impl PlanRequest<'_> {
             LastId::OnServer
         }
     }
+}
+
+/// Returns whether the generated integer keys of a statement are not all `step` apart.
+pub(super) fn has_gaps(keys: &[Option<Value>], step: u16) -> bool {
+    let generated = keys.iter().flatten();
+    generated.clone().zip(generated.skip(1)).any(|pair| {
+        matches!(pair, (Value::Integer(key), Value::Integer(next)) if next - key != step.max(1).into())
+    })
 }

@@ -14,6 +14,12 @@ const EPOCH_MS: u64 = 1_477_929_600_000;
 const EPOCH_OFFSET_MINUTES: i16 = 8 * 60;
 const SEQUENCE_MAX: u64 = 4095;
 
+/// The consecutive keys of a large statement need the key space of several worker IDs. Each of the
+/// first [`BORROWERS`] workers has [`BORROWED_WORKERS`] of the IDs from this one.
+const FIRST_HIGH_WORKER: u64 = 512;
+const BORROWERS: u16 = 16;
+const BORROWED_WORKERS: u64 = 32;
+
 /// A SNOWFLAKE worker ID and the time range in which this proxy may use it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Worker {
@@ -32,6 +38,7 @@ pub struct Keys(Arc<Mutex<GeneratorState>>);
 #[derive(Debug, Default)]
 struct GeneratorState {
     worker: Option<Worker>,
+    borrows_high_workers: bool,
     last_ms: u64,
     sequence: u64,
     /// Sequence number with which the most recent millisecond started.
@@ -71,96 +78,129 @@ impl Keys {
         state.worker = Some(worker);
     }
 
-    /// Generates the keys of one statement. Up to 4096 SNOWFLAKE keys are consecutive, because
-    /// drivers derive the keys of a multi-row INSERT from the first one.
+    /// Lets large statements use the key space of the worker IDs from 512. Call this only if no
+    /// other proxy can have such an ID.
+    pub fn borrow_high_workers(&self) {
+        self.lock_state().borrows_high_workers = true;
+    }
+
+    /// Generates the keys of one statement. SNOWFLAKE keys are `step` apart where that is possible,
+    /// because drivers derive the keys of a multi-row INSERT from the first one.
     pub(super) fn generate_batch(
         &self,
         generator: Generator,
         now_ms: u64,
         count: usize,
+        step: u16,
     ) -> Result<Vec<Value>, Rejection> {
         let mut state = self.lock_state();
-
-        // If the keys do not fit into the current millisecond, they all start in the next one.
-        if now_ms <= state.last_ms && state.sequence + count as u64 > SEQUENCE_MAX {
-            state.sequence = SEQUENCE_MAX;
-        }
-        (0..count)
-            .map(|_| Self::next_key(&mut state, generator, now_ms))
-            .collect()
-    }
-
-    /// Generates a key. SNOWFLAKE keys increase even if the clock goes back or more than 4096 are
-    /// needed in one millisecond.
-    fn next_key(
-        state: &mut GeneratorState,
-        generator: Generator,
-        now_ms: u64,
-    ) -> Result<Value, Rejection> {
         match generator {
             #[cfg(test)]
-            Generator::Fixed(value) => Ok(Value::Integer(i128::from(value))),
-            Generator::Uuid => {
-                state.counter = state.counter.wrapping_add(1);
-                Ok(Value::Text(
-                    format!("{:032x}", scramble(state.counter)).into_bytes(),
-                ))
-            }
-
+            Generator::Fixed(value) => Ok(vec![Value::Integer(value.into()); count]),
+            Generator::Uuid => Ok((0..count).map(|_| state.next_uuid()).collect()),
             Generator::Snowflake {
                 vibration_max,
                 offset_minutes,
             } => {
-                let Some(worker) = state.worker else {
-                    return Err(Rejection::unsupported(
-                        "cannot generate SNOWFLAKE keys, because this proxy has no worker ID",
-                        "Start the proxy with a unique worker ID from 0 to 1023",
-                    ));
-                };
-
                 // The epoch is a local time, so another UTC offset moves it.
                 let shift_minutes =
                     offset_minutes.map_or(0, |offset| EPOCH_OFFSET_MINUTES - offset);
                 let epoch_ms = EPOCH_MS.saturating_add_signed(i64::from(shift_minutes) * 60_000);
-                let now_ms = now_ms.max(epoch_ms);
-
-                // Each millisecond starts with another sequence number, so that keys at a low rate
-                // do not all fall into the same shard. If the sequence is exhausted, borrow the
-                // next millisecond.
-                let (timestamp_ms, sequence, start_sequence) = if now_ms > state.last_ms {
-                    let next = state
-                        .start_sequence
-                        .map_or(0, |start_sequence| start_sequence + 1);
-                    let start_sequence = if next > u64::from(vibration_max) {
-                        0
-                    } else {
-                        next
-                    };
-                    (now_ms, start_sequence, Some(start_sequence))
-                } else if state.sequence == SEQUENCE_MAX {
-                    (state.last_ms + 1, 0, state.start_sequence)
-                } else {
-                    (state.last_ms, state.sequence + 1, state.start_sequence)
+                let clock = Clock {
+                    epoch_ms,
+                    now_ms: now_ms.max(epoch_ms),
+                    vibration_max: vibration_max.into(),
                 };
-
-                if timestamp_ms > worker.until_ms {
-                    return Err(Rejection::unsupported(
-                        "cannot generate SNOWFLAKE keys, because the reservation of this \
-                         proxy's worker ID has expired",
-                        "Key generation resumes when the shared decision log is reachable again",
-                    ));
-                }
-
-                state.last_ms = timestamp_ms;
-                state.sequence = sequence;
-                state.start_sequence = start_sequence;
-
-                // A key has the timestamp, 10 bits for the worker and 12 bits for the sequence.
-                let worker_id = u64::from(worker.number);
-                let key = (timestamp_ms - epoch_ms) << 22 | worker_id << 12 | sequence;
-                Ok(Value::Integer(i128::from(key)))
+                state.snowflake_batch(&clock, count as u64, step.max(1).into())
             }
         }
+    }
+}
+
+/// The time and the settings with which the SNOWFLAKE keys of one statement are generated.
+struct Clock {
+    epoch_ms: u64,
+    now_ms: u64,
+    vibration_max: u64,
+}
+
+impl GeneratorState {
+    fn next_uuid(&mut self) -> Value {
+        self.counter = self.counter.wrapping_add(1);
+        Value::Text(format!("{:032x}", scramble(self.counter)).into_bytes())
+    }
+
+    fn snowflake_batch(
+        &mut self,
+        clock: &Clock,
+        count: u64,
+        step: u64,
+    ) -> Result<Vec<Value>, Rejection> {
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+
+        let span = (count - 1) * step + 1;
+        let may_borrow = self.borrows_high_workers
+            && self.worker.is_some_and(|worker| worker.number < BORROWERS);
+        let span_max = (SEQUENCE_MAX + 1) * if may_borrow { BORROWED_WORKERS } else { 1 };
+        let as_value = |key: u64| Value::Integer(key.into());
+        if span > span_max {
+            return (0..count)
+                .map(|_| self.reserve_range(clock, 1).map(as_value))
+                .collect();
+        }
+
+        let first = self.reserve_range(clock, span)?;
+        Ok((0..count).map(|row| as_value(first + row * step)).collect())
+    }
+
+    /// Reserves `span` consecutive SNOWFLAKE keys, and returns the first. Keys increase even if the
+    /// clock goes back or more than 4096 are needed in one millisecond.
+    fn reserve_range(&mut self, clock: &Clock, span: u64) -> Result<u64, Rejection> {
+        let Some(worker) = self.worker else {
+            return Err(Rejection::unsupported(
+                "cannot generate SNOWFLAKE keys, because this proxy has no worker ID",
+                "Start the proxy with a unique worker ID from 0 to 1023",
+            ));
+        };
+
+        // Each millisecond starts with another sequence number, so that keys at a low rate do not
+        // all fall into the same shard. If the keys do not fit, borrow the next millisecond.
+        let fits = |sequence: u64| sequence + span <= SEQUENCE_MAX + 1;
+        let (timestamp_ms, sequence, start_sequence) = if clock.now_ms > self.last_ms {
+            let next = self.start_sequence.map_or(0, |start| start + 1);
+            let start = if next <= clock.vibration_max && fits(next) {
+                next
+            } else {
+                0
+            };
+            (clock.now_ms, start, Some(start))
+        } else if fits(self.sequence + 1) {
+            (self.last_ms, self.sequence + 1, self.start_sequence)
+        } else {
+            (self.last_ms + 1, 0, self.start_sequence)
+        };
+
+        if timestamp_ms > worker.until_ms {
+            return Err(Rejection::unsupported(
+                "cannot generate SNOWFLAKE keys, because the reservation of this proxy's worker \
+                 ID has expired",
+                "Key generation resumes when the shared decision log is reachable again",
+            ));
+        }
+
+        self.last_ms = timestamp_ms;
+        self.sequence = (sequence + span - 1).min(SEQUENCE_MAX);
+        self.start_sequence = start_sequence;
+
+        // A key has the timestamp, 10 bits for the worker and 12 bits for the sequence.
+        let worker_id = if fits(sequence) {
+            u64::from(worker.number)
+        } else {
+            FIRST_HIGH_WORKER + u64::from(worker.number) * BORROWED_WORKERS
+        };
+        Ok((timestamp_ms - clock.epoch_ms) << 22 | worker_id << 12 | sequence)
     }
 }
 
@@ -183,28 +223,53 @@ mod tests {
 
     impl Keys {
         fn generate_one(&self, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
-            Ok(self.generate_batch(generator, now_ms, 1)?.remove(0))
+            Ok(self.generate_batch(generator, now_ms, 1, 1)?.remove(0))
         }
     }
 
     #[test]
-    fn the_keys_of_a_statement_are_consecutive() {
-        let keys = Keys::new(Some(5), 1);
-        for _ in 0..3 {
-            let batch = keys
-                .generate_batch(
-                    Generator::Snowflake {
-                        vibration_max: 1,
-                        offset_minutes: None,
-                    },
-                    EPOCH_MS + 9,
-                    3000,
-                )
-                .unwrap();
-            let [Value::Integer(first), .., Value::Integer(last)] = batch[..] else {
-                panic!("{batch:?}")
-            };
-            assert_eq!(last - first, 2999);
+    fn the_keys_of_a_statement_are_one_step_apart_and_differ_from_those_of_other_workers() {
+        let generator = Generator::Snowflake {
+            vibration_max: 4095,
+            offset_minutes: None,
+        };
+        let mut seen = HashSet::new();
+
+        for worker in [0, 1, 15] {
+            let keys = Keys::new(Some(worker), 1);
+            keys.borrow_high_workers();
+            let batches = [
+                (3000, 1),
+                (3000, 1),
+                (4096, 1),
+                (100, 2),
+                (5000, 7),
+                (131_072, 1),
+            ];
+            for (index, (count, step)) in batches.into_iter().enumerate() {
+                let now_ms = EPOCH_MS + 9 + index as u64 / 2;
+                let batch = keys.generate_batch(generator, now_ms, count, step).unwrap();
+                let Value::Integer(first) = batch[0] else {
+                    panic!("{:?}", batch[0])
+                };
+                for (row, key) in batch.iter().enumerate() {
+                    let expected = first + row as i128 * i128::from(step);
+                    assert_eq!(*key, Value::Integer(expected));
+                    assert!(seen.insert(expected));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_configured_worker_stays_in_its_own_key_space() {
+        let generator = Generator::Snowflake {
+            vibration_max: 1,
+            offset_minutes: None,
+        };
+        let batch = Keys::new(Some(5), 1).generate_batch(generator, EPOCH_MS + 9, 5000, 1);
+        for key in batch.unwrap() {
+            assert!(matches!(key, Value::Integer(key) if key >> 12 & 1023 == 5));
         }
     }
 

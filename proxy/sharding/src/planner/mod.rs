@@ -2,6 +2,7 @@
 
 mod cache;
 mod change;
+mod connection_state;
 mod define;
 mod definition_checks;
 mod effects;
@@ -37,6 +38,7 @@ use crate::{
     Merge, Part, Plan, Prepared, Rejection, Value,
 };
 use cache::StatementCache;
+pub use connection_state::ConnectionState;
 use effects::SessionEffects;
 pub use federation::{
     Federation, Fragment, FragmentRows, JoinKeys, LimitedWrite, Subquery, WriteStep,

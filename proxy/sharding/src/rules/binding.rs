@@ -64,6 +64,10 @@ pub(super) fn align_nodes(
         return difference("different sharding algorithms");
     }
 
+    if first.create_ahead != table.create_ahead {
+        return difference("different values of createAhead");
+    }
+
     table.nodes = nodes;
     table.binding = first.binding;
     Ok(())

@@ -1,6 +1,7 @@
 //! The `rules:` section of a configuration: the location of each table and its sharding strategies.
 
 mod binding;
+mod periods;
 pub(crate) mod read;
 mod suggestions;
 
@@ -12,6 +13,7 @@ use diwan_core_document::Node;
 use crate::Schema;
 use crate::algorithm::{Algorithm, NamingScheme};
 use crate::protection::Protection;
+pub use periods::{NewTable, PeriodOutlook, PeriodPlan, TableState};
 
 /// An error or warning about a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +70,8 @@ pub(crate) struct ShardedTable {
     pub needs_key: bool,
     /// The value of `exactShardingKey`: whether each row is in the shard of the key that finds it.
     pub has_exact_key: Option<bool>,
+    /// The value of `createAhead`: the number of future periods whose tables the proxy creates.
+    pub create_ahead: Option<u16>,
 }
 
 /// The physical tables of a sharded table in one data source.

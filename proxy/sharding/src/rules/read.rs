@@ -429,6 +429,7 @@ impl<'a> RuleReader<'a> {
             "keyGenerateStrategy",
             "auditStrategy",
             "exactShardingKey",
+            "createAhead",
         ];
         self.check_keys(node, &path, &keys);
 
@@ -582,7 +583,15 @@ impl<'a> RuleReader<'a> {
             key,
             needs_key,
             has_exact_key,
+            create_ahead: None,
         });
+
+        if let Some(node) = entry.node.get("createAhead")
+            && let Some(table) = self.rules.tables.last_mut()
+            && let Err(reason) = table.set_create_ahead(scalar_str(node).unwrap_or_default())
+        {
+            self.report_error(node.line, format!("{path}: createAhead {reason}"));
+        }
     }
 
     /// Parses a binding group such as `t_order, t_item` or `name:t_order,t_item`.

@@ -54,14 +54,14 @@ pub(crate) struct StoredFunction {
 
 /// The lower-case names in the body of a function or the definition of a view.
 #[derive(Clone, Debug, Default)]
-struct References {
+pub(super) struct References {
     functions: BTreeSet<String>,
     /// All other identifiers, any of which may name a view.
     identifiers: BTreeSet<String>,
 }
 
 impl References {
-    fn add(&mut self, lexed: &Lexed<'_>) {
+    pub(super) fn add(&mut self, lexed: &Lexed<'_>) {
         for index in (0..lexed.tokens.len()).filter(|&index| lexed.is_identifier(index)) {
             let names = if lexed.token_is(index + 1, "(") {
                 &mut self.functions
@@ -131,22 +131,27 @@ impl StoredFunction {
 
     /// Records the calls of a body and returns its effect, or `None` if it cannot be tokenised.
     fn examine_body(&mut self, body: &[u8]) -> Option<FunctionEffect> {
-        // The lexer stops at a semicolon, and the catalog has already resolved all escapes.
-        let body: Vec<u8> = body
-            .iter()
-            .map(|&byte| if byte == b';' { b',' } else { byte })
-            .collect();
-        let context = Context {
-            no_backslash_escapes: true,
-            ..Context::default()
-        };
-        let lexed = Lexed::read(&body, &context).ok()?;
-
-        self.references.add(&lexed);
-        (0..lexed.tokens.len())
-            .map(|index| token_effect(&lexed, index))
-            .max()
+        with_body_tokens(body, |lexed| {
+            self.references.add(lexed);
+            (0..lexed.tokens.len())
+                .map(|index| token_effect(lexed, index))
+                .max()
+        })?
     }
+}
+
+/// Calls `examine` with the tokens of a stored program's body, unless it cannot be tokenised.
+pub(super) fn with_body_tokens<T>(body: &[u8], examine: impl FnOnce(&Lexed<'_>) -> T) -> Option<T> {
+    // The lexer stops at a semicolon, and the catalog has already resolved all escapes.
+    let body: Vec<u8> = body
+        .iter()
+        .map(|&byte| if byte == b';' { b',' } else { byte })
+        .collect();
+    let context = Context {
+        no_backslash_escapes: true,
+        ..Context::default()
+    };
+    Some(examine(&Lexed::read(&body, &context).ok()?))
 }
 
 fn token_effect(lexed: &Lexed<'_>, index: usize) -> FunctionEffect {
@@ -233,7 +238,7 @@ impl Schema {
     }
 
     /// Returns the strongest effect of all functions and views that are reachable from `start`.
-    fn referenced_effect(&self, start: &References) -> FunctionEffect {
+    pub(super) fn referenced_effect(&self, start: &References) -> FunctionEffect {
         let mut effect = FunctionEffect::Computes;
         let mut visited_functions = HashSet::new();
         let mut visited_views = HashSet::new();

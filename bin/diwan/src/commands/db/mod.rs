@@ -1,5 +1,6 @@
 //! `diwan db`: the database proxy.
 
+mod inspect;
 mod shared_logs;
 mod tx;
 
@@ -65,7 +66,14 @@ enum Action {
     Check {
         /// ShardingSphere configuration: a file or a directory
         config: PathBuf,
+        /// Also connect to the servers, and report their differences and the missing grants
+        #[arg(long)]
+        connect: bool,
     },
+    /// Show the data sources of a running proxy, its readiness and its warnings
+    Status(inspect::RunningProxy),
+    /// List the statements of a running proxy by their shape, or its slow statements
+    Statements(inspect::StatementsQuery),
     /// Inspect and resolve the cross-database transactions of a running proxy
     Tx(tx::Tx),
 }
@@ -112,7 +120,9 @@ fn print_users(settings: &Settings) {
 fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
     let path = match (&arguments.action, &arguments.config) {
         (Some(Action::Tx(arguments)), _) => return tx::run_tx_command(arguments),
-        (Some(Action::Check { config }), _) | (None, Some(config)) => config,
+        (Some(Action::Status(proxy)), _) => return inspect::print_status(proxy),
+        (Some(Action::Statements(query)), _) => return inspect::print_statements(query),
+        (Some(Action::Check { config, .. }), _) | (None, Some(config)) => config,
         (None, None) => return Err("--config FILE is required".into()),
     };
 
@@ -125,16 +135,22 @@ fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
     };
     problems.iter().for_each(|problem| eprintln!("{problem}"));
 
-    if arguments.action.is_some() {
+    if let Some(Action::Check { connect, .. }) = &arguments.action {
         print_users(&settings);
         for database in &settings.databases {
             for suggestion in database.rules.suggestions() {
                 println!("suggestion for {}: {suggestion}", database.name);
             }
         }
-        let has_warnings = problems
+        let mut has_warnings = problems
             .iter()
             .any(|problem| problem.severity > Severity::Note);
+        if *connect {
+            let survey = diwan_proxy_db::survey_servers(&settings);
+            let findings = tokio::runtime::Runtime::new()?.block_on(survey);
+            findings.iter().for_each(|finding| println!("{finding}"));
+            has_warnings |= !findings.is_empty();
+        }
         return Ok(ExitCode::from(u8::from(has_warnings)));
     }
 

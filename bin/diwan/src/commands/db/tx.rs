@@ -3,23 +3,17 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_app_admin_client::Address;
 use diwan_core_terminal::columns;
 use diwan_wire_admin::db::{OpenTransaction, Resolved};
 
-use crate::options::{Node, with_default};
+use super::inspect::RunningProxy;
 
 #[derive(Args)]
-#[command(mut_arg("admin", |admin| admin
-    .default_value("127.0.0.1:3380")
-    .value_parser(|text: &str| Address::parse(text, 3380))
-    .help("Admin address of the proxy: HOST, HOST:PORT or a URL")))]
-#[command(mut_arg("request_timeout", with_default("30s")))]
 pub(super) struct Tx {
     #[command(subcommand)]
     action: TxAction,
     #[command(flatten)]
-    proxy: Node,
+    proxy: RunningProxy,
 }
 
 #[derive(Args)]
@@ -42,7 +36,7 @@ enum TxAction {
 }
 
 pub(super) fn run_tx_command(arguments: &Tx) -> Result<ExitCode, super::Error> {
-    let api = arguments.proxy.api("/tx");
+    let api = arguments.proxy.node.api("/tx");
     let resolve = |id: &str, verb: &str| {
         api.post(&[id, verb]).print(|resolved: Resolved| {
             format!("{id}: {verb} on {} databases\n", resolved.branches)

@@ -153,12 +153,15 @@ impl Session {
         Ok(scratch)
     }
 
-    async fn finish_rows(&self, scratch: &mut ScratchConnection) -> Result<(), FederationError> {
+    async fn finish_rows(
+        &mut self,
+        scratch: &mut ScratchConnection,
+    ) -> Result<(), FederationError> {
         let outcome = scratch.finish_rows().await;
         let counters = &self.cluster.counters;
-        counters
-            .copied_rows
-            .fetch_add(scratch.take_new_rows(), Relaxed);
+        let copied_rows = scratch.take_new_rows();
+        self.work.copied_rows += copied_rows;
+        counters.copied_rows.fetch_add(copied_rows, Relaxed);
         counters
             .over_budget
             .fetch_add(scratch.is_over_budget().into(), Relaxed);

@@ -26,7 +26,7 @@ use super::parameters::{parameter_to_value, rewritten_parameters};
 use super::statement::{RelayError, found_rows, relay_response, send_part};
 use super::transaction::TransactionScope;
 use super::{CommandError, Session};
-use crate::backend::{Backend, BackendError, ResponseStart};
+use crate::backend::{Admission, Backend, BackendError, ResponseStart};
 use scratch::RowLiterals;
 pub(crate) use scratch::ScratchConnection;
 
@@ -332,7 +332,9 @@ impl Session {
         let backend = self
             .cluster
             .scratch
-            .check_out(source, self.core, self.kind, &self.variables)
+            .check_out(source, self.core, self.kind, &self.variables, || {
+                Admission::Queued
+            })
             .await;
         let backend = backend.map_err(|error| error.to_client_error())?;
 

@@ -1,0 +1,58 @@
+//! The session settings on which the proxy depends. Each new or reset connection gets them,
+//! whatever the server's own defaults are.
+
+use std::sync::Arc;
+
+use super::connection::{Backend, BackendError};
+use crate::DataSource;
+
+/// Statement that enables session state tracking, so that the server reports changes of variables,
+/// schema and transaction state. It also makes the server wait for an hour instead of a minute for
+/// its result to be read, because the proxy may read the results of other shards first.
+const ENABLE_SESSION_TRACKING: &str = "SET SESSION net_write_timeout = 3600, \
+    session_track_system_variables = '*', session_track_schema = ON, \
+    session_track_transaction_info = 'STATE'";
+
+/// Statement for the settings that the proxy implements for its sessions, and that a server must
+/// therefore not apply. MySQL reports autocommit in a new connection's status even if it is off.
+const DISABLE_PROXY_FEATURES: &str = "SET SESSION autocommit = 1, completion_type = 'NO_CHAIN', \
+    sql_select_limit = 18446744073709551615, sql_auto_is_null = 0";
+
+/// Statement without which MySQL rejects temporary tables in an XA transaction. It requires the
+/// SESSION_VARIABLES_ADMIN privilege, and everything else works without it.
+pub(crate) const DISABLE_XA_DETACH: &str = "SET xa_detach_on_prepare = OFF";
+
+/// The statements that prepare the connections to one data source.
+#[derive(Clone, Debug)]
+pub(crate) struct ConnectionProfile(Arc<[String]>);
+
+impl ConnectionProfile {
+    /// Returns the profile of the proxy's own queries, which keeps the server's other settings.
+    pub(crate) fn internal(source: &DataSource) -> Self {
+        Self::new(source, None)
+    }
+
+    /// Returns a profile that runs `alignment` last, after the assignments of the URL.
+    pub(crate) fn new(source: &DataSource, alignment: Option<&str>) -> Self {
+        let mut all = vec![ENABLE_SESSION_TRACKING.to_owned()];
+        if !source.session_variables.is_empty() {
+            all.push(format!("SET {}", source.session_variables));
+        }
+        all.push(DISABLE_PROXY_FEATURES.to_owned());
+        all.extend(alignment.map(str::to_owned));
+        Self(all.into())
+    }
+}
+
+impl Backend {
+    pub(super) async fn apply_profile(&mut self) -> Result<(), BackendError> {
+        let ConnectionProfile(statements) = self.profile.clone();
+        self.run_control(&statements).await?;
+        if let Err(error @ BackendError::Lost { .. }) = self.run_control(&[DISABLE_XA_DETACH]).await
+        {
+            return Err(error);
+        }
+        self.changed_variables.clear();
+        Ok(())
+    }
+}

@@ -1,0 +1,101 @@
+//! Tests of `createAhead`. The URLs of the data sources stop the servers' clocks.
+
+use crate::support::{RunningProxy, Server, shared_servers};
+
+const NAME: &str = "periods";
+const JANUARY_10: u64 = 1_799_582_400;
+const JANUARY_29: u64 = JANUARY_10 + 19 * 86_400;
+const APRIL_10: u64 = JANUARY_10 + 90 * 86_400;
+
+/// Returns rules with two bound monthly tables, of which only January 2027 is listed.
+fn with_months(text: &str, now: u64, create_ahead: &str) -> String {
+    let table = |name: &str| {
+        format!(
+            "    {name}:
+      actualDataNodes: ds_${{0..1}}.{name}_202701
+      databaseStrategy: {{standard: {{shardingColumn: id, shardingAlgorithmName: by_id}}}}
+      tableStrategy: {{standard: {{shardingColumn: day, shardingAlgorithmName: by_month}}}}
+      {create_ahead}\n"
+        )
+    };
+    let algorithm = "    by_month: {type: INTERVAL, props: {datetime-pattern: yyyy-MM-dd HH:mm:ss, \
+        datetime-lower: 2026-01-01 00:00:00, datetime-upper: 2030-01-01 00:00:00, \
+        sharding-suffix-pattern: yyyyMM, datetime-interval-unit: MONTHS}}\n";
+
+    let tables = table("visit") + &table("click");
+    text.replace(
+        "useSSL=false",
+        &format!("useSSL=false&sessionVariables=timestamp={now}"),
+    )
+    .replacen(
+        "  tables:\n",
+        &format!("  bindingTables: ['visit, click']\n  tables:\n{tables}"),
+        1,
+    )
+    .replace(
+        "  shardingAlgorithms:\n",
+        &format!("  shardingAlgorithms:\n{algorithm}"),
+    )
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn periods_are_created_ahead_and_their_end_is_announced() {
+    let servers = [shared_servers()[0], shared_servers()[1]];
+    for server in servers {
+        server.client("").recreate_database(NAME);
+    }
+    let start = |now: u64, create_ahead: &str| {
+        let change = |text: String| with_months(&text, now, create_ahead);
+        RunningProxy::start_with(&servers.map(Server::address), NAME, change, None)
+    };
+    let insert = |day: &str| format!("INSERT INTO visit VALUES (0, '{day}'), (1, '{day}')");
+
+    let mut running = start(JANUARY_10, "");
+    let mut client = running.client();
+    client.query_ok("CREATE TABLE visit (id INT, day DATETIME, PRIMARY KEY (id, day), CONSTRAINT positive CHECK (id >= 0))");
+    client.query_ok(
+        "CREATE TABLE click (id INT, day DATETIME, CONSTRAINT owner FOREIGN KEY (id, day) REFERENCES visit (id, day))",
+    );
+    client.query_ok(&insert("2027-01-05 00:00:00"));
+    assert!(start(JANUARY_10, "").proxy.warnings().is_empty());
+    let warnings = start(JANUARY_29, "").proxy.warnings();
+    assert!(
+        warnings[0].starts_with("bank.visit has no table for rows from 2027-02-01"),
+        "{warnings:?}"
+    );
+
+    running = start(JANUARY_29, "createAhead: 2");
+    client = running.client();
+    assert!(running.proxy.warnings().is_empty());
+    client.query_ok(&insert("2027-03-31 23:59:59"));
+    assert!(client.query(&insert("2027-04-01 00:00:00")).is_err());
+    client.query_ok("INSERT INTO click VALUES (1, '2027-03-31 23:59:59')");
+    assert_eq!(
+        client.query_error("INSERT INTO click VALUES (1, '2027-02-01 00:00:00')"),
+        1452
+    );
+
+    // The added months are not in the file, and stay when it changes.
+    running
+        .reload(|text| text.replace("maxPoolSize: 20", "maxPoolSize: 9"))
+        .unwrap();
+    client.query_ok("ALTER TABLE visit ADD page INT");
+    assert_eq!(client.query_text("SELECT COUNT(*) FROM visit"), "4");
+    let removal = running.reload(|text| text.replace("createAhead: 2", ""));
+    assert!(removal.unwrap_err().to_string().contains("_202703"));
+
+    // A proxy without the stored configuration finds the months, up to one that is unusable.
+    servers[1]
+        .client(NAME)
+        .query_ok("CREATE TABLE visit_202706 (id INT)");
+    running = start(APRIL_10, "createAhead: 2");
+    client = running.client();
+    client.query_ok("INSERT INTO visit VALUES (1, '2027-05-31 00:00:00', 7)");
+    assert_eq!(client.query_text("SELECT COUNT(*) FROM visit"), "5");
+    let warnings = running.proxy.warnings();
+    assert!(
+        warnings[0].contains("ds_1.visit_202706 has other columns"),
+        "{warnings:?}"
+    );
+}
