@@ -34,12 +34,12 @@ def paused(server):
 
 
 class Proxy(Server):
-    def __init__(self, binary, directory, sources, node):
+    def __init__(self, binary, directory, database, node):
         self.port = free_port()
         self.admin = f"127.0.0.1:{free_port()}"
         self.files = directory / f"proxy-{self.port}"
         self.files.mkdir()
-        self.write_files(f"databaseName: bank\ndataSources:\n{sources}{RULES}")
+        self.write_files(database)
 
         options = ["--config", self.files, "--listen", f"127.0.0.1:{self.port}", "--admin", self.admin, "--cluster", node.address]
         super().__init__(f"proxy {self.port}", [binary, "db", *options], ready=lambda: http_request(self.admin, "GET", "/readyz")[0] == 200)
@@ -79,7 +79,8 @@ class Deployment:
             f'  {database.name}: {{url: "jdbc:mysql://127.0.0.1:{database.port}/bank", username: app, password: {PASSWORD}}}\n'
             for database in self.databases
         )
-        self.proxies = [Proxy(binary, directory, sources, self.node).spawn() for _ in range(2)]
+        configuration = f"databaseName: bank\ndataSources:\n{sources}{RULES}"
+        self.proxies = [Proxy(binary, directory, configuration, self.node).spawn() for _ in range(2)]
         for proxy in self.proxies:
             proxy.wait_until_ready()
 

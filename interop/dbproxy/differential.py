@@ -9,6 +9,7 @@ import re
 import urllib.request
 
 import pymysql
+from comparison import Comparison
 from shop import USERS, connect, data_sources, is_mariadb, main, options, proxy, recreate, rules, run
 
 RULES = rules({"t": "id", "u": "t_id", "gen": "uid", "own": "id"}, generated=("gen", "own"), bound="t, u", broadcast="kind")
@@ -22,53 +23,10 @@ CREATE TABLE s (id INT PRIMARY KEY AUTO_INCREMENT, uid INT UNIQUE, v INT)
 """
 TEXTS = ["a", "a ", "A", "é", "b\t", "b", "", None]
 
-# The flags for an open transaction, autocommit and NO_BACKSLASH_ESCAPES.
-STATUS_FLAGS = 0x203
 
-
-class Pair:
-    """One session on each side."""
-
+class Pair(Comparison):
     def __init__(self, wrong, **settings):
-        self.sides = [connect(options.server, **settings), connect(options.listen, **settings)]
-        self.wrong = wrong
-
-    def responses(self, sql, values=None):
-        def respond(connection):
-            try:
-                with connection.cursor() as cursor:
-                    cursor.execute(sql, values)
-                    if not cursor.description:
-                        return {"affected": cursor.rowcount, "key": cursor.lastrowid, "status": connection.server_status & STATUS_FLAGS}
-                    rows = list(cursor.fetchall())
-                    while cursor.nextset():
-                        rows += cursor.fetchall()
-                    names = [column[0] for column in cursor.description or ()]
-                    return {"names": names, "rows": rows if "ORDER BY" in sql.split(")")[-1] else sorted(rows, key=repr)}
-            except pymysql.Error as error:
-                return {"error": error.args[0], "text": error.args[-1]}
-
-        return [respond(side) for side in self.sides]
-
-    def same(self, sql, values=None, ignored=("text",), normalise=lambda side, response: response):
-        responses = [normalise(side, it) for side, it in zip(self.sides, self.responses(sql, values), strict=True)]
-        direct, proxied = [{key: value for key, value in it.items() if key not in ignored} for it in responses]
-        if direct != proxied:
-            if "rows" in direct and direct.get("names") == proxied.get("names"):
-                different = [[row for row in one["rows"] if row not in other["rows"]] for one, other in [responses, responses[::-1]]]
-                responses = different if any(different) else responses
-            self.wrong.append(f"{sql[:200]}: {responses[1]!r:.330}, not {responses[0]!r:.330}")
-        return direct
-
-    def script(self, text, **more):
-        for sql in filter(None, map(str.strip, text.splitlines())):
-            self.same(sql, **more)
-
-    def succeeds(self, text, **more):
-        """Like `script`, but an error on both sides is also wrong."""
-        for sql in filter(None, map(str.strip, text.splitlines())):
-            if error := self.same(sql, **more).get("error"):
-                self.wrong.append(f"{sql}: error {error} on one database")
+        super().__init__(connect(options.server, **settings), connect(options.listen, **settings), wrong)
 
     def rejected(self, sql, cause):
         """Runs a statement only through the proxy, which must reject it."""
