@@ -4,6 +4,7 @@ The seed determines the settings and the statements. Each seed runs all checks, 
 """
 
 import argparse
+import signal
 import sys
 import tempfile
 import time
@@ -96,6 +97,9 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", choices=names, default=names, metavar="CHECK", help=f"run only these of: {', '.join(names)}")
     arguments = parser.parse_args()
     checks = [check for check in CHECKS if check.__name__ in arguments.only]
+
+    # An exit, unlike the default action of the signal, stops the servers.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         directory = Path(name)

@@ -1,5 +1,6 @@
 """Checks that the proxy names the differences between servers and the missing grants, and nothing else."""
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -7,7 +8,7 @@ from db_operations.deployment import Proxy
 from testkit import TIMEOUT_S, http_request, poll
 
 from .servers import GRANTS, grant_name
-from .settings import VARIABLES
+from .settings import ISOLATION, VARIABLES
 from .trial import Trial
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/db.md"
@@ -31,6 +32,14 @@ def status_warnings(proxy: Proxy) -> str:
     return "\n".join(http_request(proxy.admin, "GET", "/status")[1].get("warnings", []))
 
 
+def named_variables(text: str) -> set[str]:
+    words = set(re.findall(r"\w+", text))
+    # MariaDB 10 has an older name for the isolation level, and the proxy may use either.
+    if "transaction_isolation" in words:
+        words.add(ISOLATION)
+    return words & VARIABLES.keys()
+
+
 def reported_differences(trial: Trial) -> None:
     """`db check --connect`, the log and the status name each uncorrected difference, and no variable that is equal."""
     proxy = trial.random.choice(trial.deployment.proxies)
@@ -42,12 +51,10 @@ def reported_differences(trial: Trial) -> None:
     is_optional = allowed and not required and status == 1
     trial.expect(f"the exit status of db check, which printed {output!r:.300}", status, int(bool(required or is_optional)))
 
-    warnings = poll(lambda: status_warnings(proxy), lambda text: status != 1 or all(name in text for name in required))
+    warnings = poll(lambda: status_warnings(proxy), lambda text: status != 1 or required <= named_variables(text))
     log = "\n".join(line for line in proxy.log().splitlines() if "WARN" in line)
     for place, text in [("db check", output), ("/status", warnings), ("the log", log)]:
-        # MariaDB 10 has an older name for the isolation level, and the proxy may use either.
-        text = text.replace("transaction_isolation", "transaction_isolation tx_isolation")
-        named = {name for name in VARIABLES if name in text}
+        named = named_variables(text)
         trial.expect(f"differences that {place} omits", required - named, set())
         trial.expect(f"equal variables that {place} names", named - allowed, set())
         trial.expect(f"grants that {place} demands", [line for line in text.splitlines() if "GRANT " in line], [])
