@@ -45,6 +45,12 @@ def retry_after_lock_timeout(trial: Trial) -> None:
     for holder in holders:
         holder("ROLLBACK")
 
+    # If the shards disagree about what a timeout undoes, the proxy may end the session. Nothing may be stored then.
+    if ROLLBACK_ON_TIMEOUT in trial.draw.differences and sessions[1].attempt("DO 0"):
+        trial.expect("a retry in the ended session fails", sessions[1].attempt(add(key), "COMMIT") != 0, True)
+        trial.expect("stored rows", trial.changed_items(), [])
+        return
+
     plain_kept, kept = [[session.value(f"SELECT n FROM item WHERE id = {row}") for row in (0, 1)] for session in sessions]
     trial.expect("the earlier write on the second shard, compared with the first", kept[1], kept[0])
     if ROLLBACK_ON_TIMEOUT not in trial.draw.differences:
