@@ -339,3 +339,37 @@ proptest! {
         }
     }
 }
+
+/// The keys and ciphertexts are those of ShardingSphere's SM4EncryptAlgorithmTest.
+#[test]
+fn sm4_ciphertexts_equal_those_of_shardingsphere() {
+    for (properties, cipher) in [
+        (
+            "sm4-key: 4D744E003D713D054E7E407C350E447E, sm4-mode: ECB, sm4-padding: PKCS5Padding",
+            "028654f2ca4f575dee9e1faae85dadde",
+        ),
+        (
+            "sm4-key: f201326119911788cFd30575b81059ac, sm4-iv: e166c3391294E69cc4c620f594fe00d7, \
+             sm4-mode: CBC, sm4-padding: PKCS7Padding",
+            "dca2127b57ba8cac36a0914e0208dc11",
+        ),
+    ] {
+        let rules = format!(
+            "rules:
+- !ENCRYPT
+  tables: {{person: {{columns: {{secret: {{cipher: {{name: secret, encryptorName: sm4}}}}}}}}}}
+  encryptors: {{sm4: {{type: SM4, props: {{{properties}}}}}}}"
+        );
+        let mut options = Options::default();
+        add_tables("ds_0", &["person: secret text"], &mut options.schema);
+        let planner = build_planner(&rules, &["ds_0"], options);
+
+        assert_eq!(
+            rewritten_sql(&planner, "UPDATE person SET secret = 'test'"),
+            format!("UPDATE person SET secret = '{cipher}'")
+        );
+        let rule = value_rule(&planner, "secret");
+        assert_eq!(rule.apply(cipher.as_bytes()), Ok(Some(b"test".to_vec())));
+        assert!(rule.apply(b"test").is_err());
+    }
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use diwan_core_document::{Node, TAG, Value};
 
-use super::encryptor::Encryptor;
+use super::encryptor::{Encryptor, KEY_BYTES};
 use super::mask::{Mask, Region};
 use super::rules::{ColumnRule, Encryption, Protection, StoredColumn, is_same_name};
 use crate::rules::read::{map_entries, scalar_str};
@@ -210,16 +210,39 @@ fn read_stored_column(
             Encryptor::aes(algorithm.required("props.aes-key-value")?, digest)
                 .ok_or_else(|| algorithm.error(&format!("unsupported digest algorithm {digest}")))?
         }
+        "SM4" => read_sm4(&algorithm)?,
         "MD5" => Encryptor::Md5 {
             salt: algorithm.salt(),
         },
-        other => return Err(algorithm.error(&format!("unsupported type {other}; use AES or MD5"))),
+        other => {
+            return Err(algorithm.error(&format!("unsupported type {other}; use AES, SM4 or MD5")));
+        }
     };
 
     Ok(Some(StoredColumn {
         name: name.to_owned(),
         encryptor: Some(Arc::new(encryptor)),
     }))
+}
+
+fn read_sm4(algorithm: &Section<'_>) -> Result<Encryptor, Diagnostic> {
+    let block = |path: &str| {
+        let mut bytes = [0; KEY_BYTES];
+        hex::decode_to_slice(algorithm.required(path)?, &mut bytes)
+            .map_err(|_| algorithm.error(&format!("{path} must have 32 hexadecimal digits")))?;
+        Ok::<_, Diagnostic>(bytes)
+    };
+
+    // Java uses both names for the same padding.
+    if !["PKCS5Padding", "PKCS7Padding"].contains(&algorithm.required("props.sm4-padding")?) {
+        return Err(algorithm.error("props.sm4-padding must be PKCS5Padding or PKCS7Padding"));
+    }
+    let iv = match &*algorithm.required("props.sm4-mode")?.to_ascii_uppercase() {
+        "ECB" => None,
+        "CBC" => Some(block("props.sm4-iv")?),
+        _ => return Err(algorithm.error("props.sm4-mode must be ECB or CBC")),
+    };
+    Ok(Encryptor::sm4(block("props.sm4-key")?, iv))
 }
 
 /// Parses the mask algorithm to which a column of a `!MASK` rule refers.
