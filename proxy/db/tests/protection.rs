@@ -417,3 +417,51 @@ fn new_rules_and_privileges_reach_prepared_statements() {
     reload(original);
     assert_eq!(execute(column), Ok(vec![binary_row(&["12345678901"])]));
 }
+
+#[test]
+#[ignore = "needs a database server"]
+fn exemption_from_masks_follows_the_user_and_the_configuration() {
+    const EXEMPTION: &str = "  exemptUsers: [root]\n";
+    let addresses = shared_servers().map(Server::address);
+    for server in shared_servers() {
+        server.client("").recreate_database("exempt");
+    }
+    let configure =
+        |text| with_rules(text).replace("authority:", &format!("{EXEMPTION}authority:"));
+    let running = RunningProxy::start_with(&addresses, "exempt", configure, None);
+
+    let mut exempt = running.client();
+    exempt.query_ok("CREATE TABLE account (id INT PRIMARY KEY, phone TEXT, card TEXT, born TEXT)");
+    exempt.query_ok("INSERT INTO account (id, phone) VALUES (1, '12345678901')");
+    let mut masked = TestClient::connect(running.address, "ann", "ann", "bank").unwrap();
+
+    // The third execution of a statement may use a plan that all sessions share.
+    let sql = "SELECT phone FROM account WHERE id = ?";
+    let assert_phone = |client: &mut TestClient, statement: u32, phone: &str| {
+        for _ in 0..4 {
+            let rows = client.execute(statement, &[integer_parameter(1)]).unwrap();
+            assert_eq!(rows.payloads, [binary_row(&[phone])]);
+        }
+    };
+    let exempt_statement = exempt.prepare(sql).unwrap().statement;
+    let masked_statement = masked.prepare(sql).unwrap().statement;
+    assert_phone(&mut exempt, exempt_statement, "12345678901");
+    assert_phone(&mut masked, masked_statement, "123****8901");
+    assert_eq!(
+        masked.query_error("UPDATE account SET phone = '123****8901'"),
+        1235
+    );
+
+    let mut changing = running.client();
+    changing.change_user("ann", "ann", "bank").unwrap();
+    assert_eq!(
+        changing.query_text("SELECT phone FROM account"),
+        "123****8901"
+    );
+
+    running
+        .reload(|text| text.replace(EXEMPTION, "  exemptUsers: [ann@%]\n"))
+        .unwrap();
+    assert_phone(&mut exempt, exempt_statement, "123****8901");
+    assert_phone(&mut masked, masked_statement, "12345678901");
+}

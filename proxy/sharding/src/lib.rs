@@ -50,7 +50,7 @@ pub use planner::{
     Qualifier, Subquery, Worker, WriteStep, is_invalid_date, json_expression,
 };
 pub use privileges::Denial;
-pub use protection::{Backfill, Protected, ResultRules, ValueError, ValueRule};
+pub use protection::{Backfill, ExemptUser, Protected, ResultRules, ValueError, ValueRule};
 pub use rewrite::RewrittenStatement;
 pub use route_template::{RouteTemplate, TextSettings};
 pub use rules::{Diagnostic, NewTable, Options, PeriodOutlook, PeriodPlan, Rules, TableState};

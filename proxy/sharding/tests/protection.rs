@@ -373,3 +373,98 @@ fn sm4_ciphertexts_equal_those_of_shardingsphere() {
         assert!(rule.apply(b"test").is_err());
     }
 }
+
+#[test]
+fn a_mask_is_not_stored_in_place_of_its_value() {
+    const WRITES: [&str; 9] = [
+        "UPDATE person SET note = 'x', phone = $v WHERE id = 1",
+        "UPDATE person SET phone = CASE WHEN id = 1 THEN $v ELSE NULL END",
+        "UPDATE person p JOIN (SELECT $v AS new) n SET p.phone = n.new",
+        "REPLACE INTO person VALUES (1, 'a', $v, 'x')",
+        "INSERT INTO person (id, phone) VALUES (1, $v) ON DUPLICATE KEY UPDATE phone = VALUES(phone)",
+        "INSERT INTO person (id) VALUES (1) ON DUPLICATE KEY UPDATE phone = $v",
+        "INSERT INTO person (phone, id) VALUES (NULL, 1), ($v, 2)",
+        "INSERT INTO person SET id = 1, phone = $v",
+        "INSERT INTO person (id, phone) SELECT 1, $v",
+    ];
+    const OVERWRITES: usize = 6;
+
+    // Each mask has a clear value, and further values that can be written.
+    let masks: [(&str, &str, &[&str]); 5] = [
+        (
+            MASK,
+            "12345678901",
+            &["12345678901", "1234567", "123*5678901", ""],
+        ),
+        (
+            "MASK_FIRST_N_LAST_M, props: {first-n: 1, last-m: 1, replace-char: '*'}",
+            "ab",
+            &["abc", "*bc", ""],
+        ),
+        (
+            "MASK_BEFORE_SPECIAL_CHARS, props: {special-chars: '@', replace-char: '*'}",
+            "zoë@example.com",
+            &["zoe@example.com", "@example.com", "***"],
+        ),
+        ("MD5", "12345678901", &["12345678901", ""]),
+        ("GENERIC_TABLE_RANDOM_REPLACE", "Ab-1", &[""]),
+    ];
+
+    for (mask, clear, honest_values) in masks {
+        let planner = shop_planner(COLUMN, mask);
+        let masked = value_rule(&planner, "phone").apply(clear.as_bytes());
+        let masked = String::from_utf8(masked.unwrap().unwrap()).unwrap();
+        let outcomes = |sql: &str, value: &str| {
+            let protect = |sql: String, parameters: &[Value]| {
+                planner
+                    .protect(sql.as_bytes(), parameters, &Context::default())
+                    .is_ok()
+            };
+            [
+                protect(sql.replace("$v", &format!("'{value}'")), &[]),
+                protect(sql.replace("$v", "?"), &[Value::Text(value.into())]),
+            ]
+        };
+
+        let is_random = mask.contains("RANDOM");
+        for (index, sql) in WRITES.iter().enumerate() {
+            let is_accepted = is_random && index >= OVERWRITES;
+            assert_eq!(outcomes(sql, &masked), [is_accepted; 2], "{mask}: {sql}");
+            for value in honest_values.iter().filter(|_| !is_random || index == 0) {
+                assert_eq!(outcomes(sql, value), [true; 2], "{mask}: {sql}: {value}");
+            }
+        }
+    }
+}
+
+#[test]
+fn masks_do_not_apply_to_the_queries_and_writes_of_exempt_users() {
+    let rules = rules_yaml(COLUMN, MASK) + "  exemptUsers: [app, dump@localhost]\n";
+    let mut options = Options::default();
+    let table = "person_0: id int; secret_cipher text; secret_hash char(32); phone text";
+    add_tables("ds_0", &[table], &mut options.schema);
+    let planner = build_planner(&rules, &["ds_0"], options);
+
+    for (account, is_exempt) in [
+        (("app", "%"), true),
+        (("dump", "localhost"), true),
+        (("dump", "%"), false),
+        (("APP", "%"), false),
+    ] {
+        let protect =
+            |sql: &str| planner.protect_for_user(account, sql.as_bytes(), &[], &Context::default());
+        let converts = |sql| protect(sql).unwrap().unwrap().result.is_some();
+
+        assert_eq!(converts("SELECT phone FROM person"), !is_exempt);
+        assert!(converts("SELECT secret FROM person"));
+        assert_eq!(
+            protect("SELECT id FROM person WHERE phone LIKE '1%'").is_ok(),
+            is_exempt
+        );
+        assert_eq!(
+            protect("UPDATE person SET phone = '123****8901'").is_ok(),
+            is_exempt
+        );
+        assert!(protect("CREATE VIEW v AS SELECT phone FROM person").is_err());
+    }
+}

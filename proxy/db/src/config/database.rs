@@ -302,6 +302,17 @@ impl ConfigReader {
             };
             self.report(file, diagnostic.line, diagnostic.text, severity);
         }
+
+        for exempt in rules.exempt_users() {
+            if !self
+                .users
+                .iter()
+                .any(|user| exempt.matches(&user.name, &user.host))
+            {
+                let text = format!("!MASK.exemptUsers: there is no user {}", exempt.text);
+                self.report(file, exempt.line, text, Severity::Warning);
+            }
+        }
         (groups, rules)
     }
 }

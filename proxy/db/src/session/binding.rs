@@ -51,6 +51,7 @@ impl Session {
             settings: TextSettings::from(&self.context),
             database_name: database.name.clone(),
             database_index: index.unwrap_or(usize::MAX),
+            // The user's exemption from the masks is determined at each execution.
             execution: match database.planner.protect(sql, &[], &self.context) {
                 Ok(None) => Execution::First,
                 Ok(Some(_)) | Err(_) => Execution::Protected,

@@ -65,7 +65,12 @@ impl Session {
 
         let values: Vec<_> = parameters.iter().map(parameter_to_value).collect();
         let protected = planner
-            .protect(sql, &values, &self.context)?
+            .protect_for_user(
+                (&self.user.name, &self.user.host),
+                sql,
+                &values,
+                &self.context,
+            )?
             .unwrap_or_default();
         if let Some(written) = protected.statement {
             stored.parameters = rewritten_parameters(&written.parameters, parameters).into();

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::rules::{ColumnRule, TableRule};
+use super::rules::{ColumnRule, Protection, TableRule};
 use super::scope::{Fields, Scope, is_confusable};
 use super::{Protected, ResultRules};
 use crate::constant::Constants;
@@ -14,6 +14,8 @@ use crate::{Planner, Rejection, Schema};
 
 pub(super) struct ProtectionAnalysis<'a> {
     pub planner: &'a Planner,
+    /// The rules that apply to the statement's user.
+    pub protection: &'a Protection,
     pub schema: &'a Schema,
     pub lexed: &'a Lexed<'a>,
     pub constants: Constants<'a>,
@@ -37,6 +39,7 @@ pub(super) struct ProtectionAnalysis<'a> {
 impl<'a> ProtectionAnalysis<'a> {
     pub(super) fn new(
         planner: &'a Planner,
+        protection: &'a Protection,
         schema: &'a Schema,
         constants: Constants<'a>,
         tables: &[&Arc<TableRule>],
@@ -45,6 +48,7 @@ impl<'a> ProtectionAnalysis<'a> {
 
         Self {
             planner,
+            protection,
             schema,
             lexed: constants.lexed,
             constants,

@@ -12,10 +12,14 @@ use crate::syntax::{Column, Comparison, Expression, ExpressionKind, Query, Span}
 use crate::{Rejection, Value};
 
 fn unsupported_use_error(rule: &ColumnRule) -> Rejection {
-    rule.reject(
-        "used in this expression",
-        "Select the column itself, or use it with =, <>, IN, IS NULL or COUNT",
-    )
+    // LIKE and ranges would let a client read a masked value character by character.
+    let remedy = if rule.read_encryptor().is_some() {
+        "Select the column itself, or use it with =, <>, IN, IS NULL or COUNT"
+    } else {
+        "Select the column itself, or use it with =, <>, IN, IS NULL or COUNT. Other uses, such as \
+         LIKE, need a user in exemptUsers of the !MASK rule"
+    };
+    rule.reject("used in this expression", remedy)
 }
 
 /// Verifies that two values have the same encryptor and mask. Otherwise equal values would differ

@@ -49,6 +49,27 @@ impl Region {
 }
 
 impl Mask {
+    /// Returns whether `text` may be the mask of another value.
+    pub(super) fn may_have_produced(&self, text: &str) -> bool {
+        match self {
+            Self::Inside(region, _) | Self::Outside(region, _) => {
+                // A value in which the mask hides nothing, such as a short one, is its own mask.
+                let positions = region.positions(text);
+                let hides_region = matches!(self, Self::Inside(..));
+                (0..text.chars().count()).any(|index| positions.contains(&index) == hides_region)
+                    && self.apply(text) == text
+            }
+            Self::Md5 { .. } => {
+                let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+                text.len() == 32 && text.bytes().all(is_digit)
+            }
+            Self::Random(alphabets) => {
+                let is_listed = |letter| alphabets.iter().any(|list| list.contains(&letter));
+                !text.is_empty() && text.chars().all(is_listed)
+            }
+        }
+    }
+
     pub(super) fn apply(&self, text: &str) -> String {
         match self {
             Self::Inside(region, replacement) | Self::Outside(region, replacement) => {

@@ -14,6 +14,7 @@ mod backfill;
 mod capacity;
 mod changes;
 mod encryptor;
+mod exemptions;
 mod expressions;
 mod mask;
 mod queries;
@@ -23,6 +24,7 @@ mod rules;
 mod scope;
 mod unparsed;
 mod writes;
+mod written_masks;
 
 use std::sync::Arc;
 
@@ -34,6 +36,7 @@ use crate::{Context, Planner, Rejection, RewrittenStatement, Value};
 use analysis::ProtectionAnalysis;
 pub use backfill::Backfill;
 pub(crate) use changes::ColumnHandover;
+pub use exemptions::ExemptUser;
 pub(crate) use read::read_rules;
 pub use results::{ResultRules, ValueError, ValueRule};
 pub(crate) use rules::Protection;
@@ -70,6 +73,33 @@ impl Planner {
         parameters: &[Value],
         context: &Context,
     ) -> Result<Option<Protected>, Rejection> {
+        self.protect_with(&self.rules.protection, sql, parameters, context)
+    }
+
+    /// Like [`Self::protect`], but without the masks if `exemptUsers` lists the account, which is
+    /// given by its name and its configured host.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::protect`].
+    pub fn protect_for_user(
+        &self,
+        (name, host): (&str, &str),
+        sql: &[u8],
+        parameters: &[Value],
+        context: &Context,
+    ) -> Result<Option<Protected>, Rejection> {
+        let protection = self.rules.protection.for_user(name, host);
+        self.protect_with(protection, sql, parameters, context)
+    }
+
+    fn protect_with(
+        &self,
+        user_rules: &Protection,
+        sql: &[u8],
+        parameters: &[Value],
+        context: &Context,
+    ) -> Result<Option<Protected>, Rejection> {
         if !self.has_protected_columns() {
             return Ok(None);
         }
@@ -80,9 +110,17 @@ impl Planner {
         // The rewritten statement keeps its hints as ordinary comments.
         lexed.hints.clear();
 
+        // A view or a new name would also show the clear values to the users who are not exempt.
+        let protection = if lexed.token_is_any(0, &["CREATE", "ALTER", "RENAME"]) {
+            &self.rules.protection
+        } else {
+            user_rules
+        };
+
         // Any token may name a protected table, even in a statement that cannot be parsed.
         let mut tables: Vec<&Arc<TableRule>> = Vec::new();
-        for table in (0..lexed.tokens.len()).filter_map(|index| self.rule_for_token(&lexed, index))
+        for table in (0..lexed.tokens.len())
+            .filter_map(|index| self.rule_for_token(protection, &lexed, index))
         {
             if !tables.iter().any(|existing| Arc::ptr_eq(existing, table)) {
                 tables.push(table);
@@ -99,7 +137,7 @@ impl Planner {
                 for table in definition
                     .tables
                     .iter()
-                    .filter_map(|name| self.rule_for_table(&lexed, *name))
+                    .filter_map(|name| self.rule_for_table(protection, &lexed, *name))
                 {
                     unparsed::check_definition(&lexed, table)?;
                     self.check_type_changes(&lexed, definition, table)?;
@@ -120,8 +158,8 @@ impl Planner {
                     parameters,
                     context,
                 };
-                protected =
-                    ProtectionAnalysis::new(self, &schema, constants, &tables).run(statement)?;
+                protected = ProtectionAnalysis::new(self, protection, &schema, constants, &tables)
+                    .run(statement)?;
             }
         }
 
@@ -131,25 +169,34 @@ impl Planner {
     }
 
     /// Returns the rule of the logical or physical table that has the name of this token.
-    fn rule_for_token(&self, lexed: &Lexed<'_>, index: TokenIndex) -> Option<&Arc<TableRule>> {
+    fn rule_for_token<'p>(
+        &self,
+        protection: &'p Protection,
+        lexed: &Lexed<'_>,
+        index: TokenIndex,
+    ) -> Option<&'p Arc<TableRule>> {
         let name = lexed
             .is_identifier(index)
             .then(|| lexed.unquoted_name(index).to_lowercase())?;
-        let protection = &self.rules.protection;
         protection
             .table(name.as_bytes())
             .or_else(|| protection.table(self.names.logical_table(name.as_bytes())))
     }
 
     /// Returns the rule of a table, unless its qualifier names an unrelated database.
-    fn rule_for_table(&self, lexed: &Lexed<'_>, name: TableName) -> Option<&Arc<TableRule>> {
+    fn rule_for_table<'p>(
+        &self,
+        protection: &'p Protection,
+        lexed: &Lexed<'_>,
+        name: TableName,
+    ) -> Option<&'p Arc<TableRule>> {
         let is_this_database = name.database.is_none_or(|index| {
             let qualifier = lexed.unquoted_name(index);
             self.names
                 .logical_database(qualifier.as_bytes())
                 .eq_ignore_ascii_case(self.database.as_bytes())
         });
-        self.rule_for_token(lexed, name.name)
+        self.rule_for_token(protection, lexed, name.name)
             .filter(|_| is_this_database)
     }
 
@@ -170,7 +217,11 @@ impl Planner {
             .database
             .map(|clause| clause.to - 1)
             .or(name.database);
-        let table = self.rule_for_table(lexed, TableName { database, ..name });
+        let table = self.rule_for_table(
+            &self.rules.protection,
+            lexed,
+            TableName { database, ..name },
+        );
         let Some(table) = table.filter(|table| table.has_encryption()) else {
             return Ok(None);
         };

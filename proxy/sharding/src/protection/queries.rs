@@ -62,7 +62,7 @@ impl ProtectionAnalysis<'_> {
         if is_repeated
             || self
                 .planner
-                .rule_for_token(self.lexed, common.name)
+                .rule_for_token(self.protection, self.lexed, common.name)
                 .is_some()
         {
             return Err(self.unanalysed_error(common.name));
@@ -161,7 +161,7 @@ impl ProtectionAnalysis<'_> {
         }
 
         let planner = self.planner;
-        let table = planner.rule_for_table(self.lexed, name);
+        let table = planner.rule_for_table(self.protection, self.lexed, name);
         let (_, definition) = match table {
             Some(table) => locate_table(&planner.rules, self.schema, &table.name),
             None => NameResolver::new(self.lexed, &planner.rules, self.schema, &planner.database)

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use diwan_core_document::{Node, TAG, Value};
 
 use super::encryptor::{Encryptor, KEY_BYTES};
+use super::exemptions::ExemptUser;
 use super::mask::{Mask, Region};
 use super::rules::{ColumnRule, Encryption, Protection, StoredColumn, is_same_name};
 use crate::rules::read::{map_entries, scalar_str};
 use crate::{Diagnostic, Rules};
 
 const QUERY_WITH_CIPHER: &str = "queryWithCipherColumn";
+const EXEMPT_USERS: &str = "exemptUsers";
 
 /// The key of a stored column since 5.4, and the two earlier keys for its name and encryptor.
 const CIPHER_KEYS: [&str; 3] = ["cipher", "cipherColumn", "encryptorName"];
@@ -34,6 +36,7 @@ pub(crate) fn read_rules(
     diagnostics: &mut Vec<Diagnostic>,
 ) -> Protection {
     let mut protection = Protection::default();
+    let mut mask_rules = Vec::new();
 
     for node in items {
         let (tag, algorithms_key) = match node.get(TAG).and_then(scalar_str) {
@@ -46,10 +49,12 @@ pub(crate) fn read_rules(
             node,
             path: format!("!{tag}"),
         };
-        diagnostics.extend(
-            rule.check_keys(&["tables", algorithms_key, QUERY_WITH_CIPHER])
-                .err(),
-        );
+        let mut keys = vec!["tables", algorithms_key, QUERY_WITH_CIPHER];
+        if tag == "MASK" {
+            keys.push(EXEMPT_USERS);
+            mask_rules.push(*node);
+        }
+        diagnostics.extend(rule.check_keys(&keys).err());
 
         for (table_name, table) in rule.children("tables", diagnostics) {
             diagnostics.extend(
@@ -74,7 +79,37 @@ pub(crate) fn read_rules(
         }
     }
 
+    match read_exempt_users(&mask_rules) {
+        Ok(users) if users.is_empty() => {}
+        Ok(users) => protection.exempt(users),
+        Err(diagnostic) => diagnostics.push(diagnostic),
+    }
     protection
+}
+
+fn read_exempt_users(mask_rules: &[&Node]) -> Result<Vec<ExemptUser>, Diagnostic> {
+    let Some(node) = mask_rules.iter().find_map(|rule| rule.get(EXEMPT_USERS)) else {
+        return Ok(Vec::new());
+    };
+    let list = Section {
+        node,
+        path: format!("!MASK.{EXEMPT_USERS}"),
+    };
+    if mask_rules.len() > 1 {
+        return Err(list.error("the list applies to all masks, so combine them in one !MASK rule"));
+    }
+
+    let invalid = || list.error("expected a list of NAME or NAME@HOST");
+    let Value::List(items) = &node.value else {
+        return Err(invalid());
+    };
+    let user = |item: &Node| {
+        Ok(ExemptUser {
+            text: scalar_str(item).ok_or_else(invalid)?.to_owned(),
+            line: item.line,
+        })
+    };
+    items.iter().map(user).collect()
 }
 
 impl Protection {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::encryptor::Encryptor;
+use super::exemptions::Exemption;
 use super::mask::Mask;
 use super::scope::is_similar_name;
 use crate::Rejection;
@@ -13,6 +14,7 @@ use crate::Rejection;
 pub(crate) struct Protection {
     /// Rules by lower-case logical table name.
     pub(super) tables: HashMap<String, Arc<TableRule>>,
+    pub(super) exemption: Option<Box<Exemption>>,
 }
 
 #[derive(Clone, Debug, Default)]

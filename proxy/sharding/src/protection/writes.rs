@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::analysis::ProtectionAnalysis;
 use super::rules::{ColumnRule, StoredColumn, is_same_name};
 use super::scope::{Clause, Relation};
+use super::written_masks::WriteKind;
 use crate::Rejection;
 use crate::rewrite::{EditPart, quote_identifier};
 use crate::syntax::{
@@ -34,9 +35,12 @@ impl ProtectionAnalysis<'_> {
         self.analyze_source(&insert.target)?;
         self.innermost_scope().clause = Clause::Values;
 
+        let kind = WriteKind::of_insert(insert, self.lexed.token_is(0, "REPLACE"));
+        self.check_inserted_masks(insert, kind)?;
+
         let rows_end = match &insert.rows {
             InsertRows::Set(assignments) => {
-                self.analyze_assignments(assignments, None)?;
+                self.analyze_assignments(assignments, None, kind)?;
                 assignments.last().map(|(_, value)| value.span.to)
             }
             InsertRows::Values(rows) => {
@@ -63,7 +67,7 @@ impl ProtectionAnalysis<'_> {
         let row_alias = rows_end
             .filter(|&index| self.lexed.token_is(index, "AS"))
             .map(|index| index + 1);
-        self.analyze_assignments(&insert.update, row_alias)?;
+        self.analyze_assignments(&insert.update, row_alias, WriteKind::MayOverwrite)?;
         self.analyze_returning(insert.returning.as_deref())
     }
 
@@ -97,7 +101,7 @@ impl ProtectionAnalysis<'_> {
         self.analyze_filter(&update.filter)?;
 
         self.innermost_scope().clause = Clause::Values;
-        self.analyze_assignments(&update.set, None)
+        self.analyze_assignments(&update.set, None, WriteKind::MayOverwrite)
     }
 
     pub(super) fn analyze_delete(&mut self, delete: &Delete) -> Result<(), Rejection> {
@@ -239,6 +243,7 @@ impl ProtectionAnalysis<'_> {
         &mut self,
         assignments: &[(Column, Expression)],
         row_alias: Option<TokenIndex>,
+        kind: WriteKind,
     ) -> Result<(), Rejection> {
         for (column, value) in assignments {
             let Some(target) = self.resolve_reference(*column)? else {
@@ -254,6 +259,8 @@ impl ProtectionAnalysis<'_> {
             let copied = self.self_assignment_token(*column, value, row_alias);
             if copied.is_some() {
                 self.mark_visited(value.span.from..value.span.to);
+            } else {
+                self.check_written_mask(&target.rule, value, kind)?;
             }
             if target.rule.encryption.is_some() {
                 self.rewrite_encrypted_assignment(&target.rule, *column, value, copied)?;
