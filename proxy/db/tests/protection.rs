@@ -453,7 +453,9 @@ fn exemption_from_masks_follows_the_user_and_the_configuration() {
     );
 
     let mut changing = running.client();
-    changing.change_user("ann", "ann", "bank").unwrap();
+    changing
+        .change_user("mysql_native_password", "ann", "ann", "bank")
+        .unwrap();
     assert_eq!(
         changing.query_text("SELECT phone FROM account"),
         "123****8901"

@@ -25,6 +25,14 @@ pub(crate) fn is_stored_program(lexed: &Lexed<'_>) -> bool {
         && head.any(|index| lexed.token_is_any(index, &PROGRAM_KINDS))
 }
 
+/// Returns whether a statement or the body of its program runs SQL from a string.
+pub(crate) fn runs_dynamic_sql(lexed: &Lexed<'_>) -> bool {
+    (0..lexed.tokens.len()).any(|index| {
+        lexed.token_is(index, "PREPARE") && lexed.token_is(index + 2, "FROM")
+            || lexed.token_is(index, "EXECUTE") && lexed.token_is(index + 1, "IMMEDIATE")
+    })
+}
+
 impl BlockNesting {
     /// Returns whether a semicolon after the tokens of `lexed` belongs to the body of a program.
     pub(crate) fn is_open(&mut self, lexed: &Lexed<'_>) -> bool {

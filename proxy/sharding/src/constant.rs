@@ -1,6 +1,6 @@
 //! Constants in a statement, and their conversion to shard keys.
 
-use jiff::civil::{Date, DateTime};
+use jiff::civil::DateTime;
 
 use crate::key::Key;
 use crate::lexer::{Lexed, TokenKind};
@@ -163,7 +163,7 @@ impl Literal {
 }
 
 /// Parses a number such as `-12` or `1.50`.
-fn parse_decimal(text: &[u8]) -> Option<Literal> {
+pub(crate) fn parse_decimal(text: &[u8]) -> Option<Literal> {
     let text = std::str::from_utf8(text).ok()?;
     let (integer_part, fraction) = text.split_once('.').unwrap_or((text, ""));
     let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
@@ -299,7 +299,7 @@ fn matching_text_key(text: &[u8], is_exact: bool, is_unpadded: bool) -> KeyMatch
     let text = if is_unpadded {
         text
     } else {
-        text.trim_ascii_end()
+        without_trailing_spaces(text)
     };
 
     // Under an inexact collation, letters also equal their case and accent variants, which
@@ -311,6 +311,11 @@ fn matching_text_key(text: &[u8], is_exact: bool, is_unpadded: bool) -> KeyMatch
         }
         _ => KeyMatch::Anything,
     }
+}
+
+pub(crate) fn without_trailing_spaces(text: &[u8]) -> &[u8] {
+    let spaces = text.iter().rev().take_while(|byte| **byte == b' ').count();
+    &text[..text.len() - spaces]
 }
 
 /// Converts a string to the key of a DATE column, or of a DATETIME column if `has_clock` is set.
@@ -333,8 +338,17 @@ fn matching_time_key(text: &[u8], has_clock: bool, wants_text: bool) -> KeyMatch
 }
 
 /// Parses a date such as `2026-12-21` or a datetime such as `2026-12-21 02:19:18.5`.
-fn parse_datetime(text: &str, has_clock: bool) -> Option<DateTime> {
-    let time: DateTime = text.trim().parse().ok()?;
+pub(crate) fn parse_datetime(text: &str, has_clock: bool) -> Option<DateTime> {
+    // The parser would ignore a UTC offset and accept a leap second, unlike a server.
+    let text = text.trim();
+    let clock = text
+        .split_once([' ', 'T', 't'])
+        .map_or("", |(_, clock)| clock);
+    if clock.contains(['+', '-', '[', ',']) || clock.contains(":60") {
+        return None;
+    }
+
+    let time: DateTime = text.parse().ok()?;
     let is_midnight = time == time.date().at(0, 0, 0, 0);
     (has_clock || is_midnight).then_some(time)
 }
@@ -360,10 +374,16 @@ pub(crate) fn stored_key(
                 }
                 _ => return Err("is not a string"),
             };
-            if text.ends_with(' ') && !is_unpadded {
-                return Err("ends with a space, which comparisons ignore");
+            if text.ends_with(' ') && (!is_unpadded || column.is_some_and(Column::is_char)) {
+                return Err("ends with a space, which the column ignores");
             }
             text
+        }
+
+        (Some(TypeClass::Binary), Literal::Text(text))
+            if column.is_some_and(|column| column.pads(text)) =>
+        {
+            return Err("is shorter than its BINARY column, which would pad it");
         }
 
         (Some(TypeClass::Time { digits, .. }), Literal::Text(text))
@@ -379,10 +399,8 @@ pub(crate) fn stored_key(
             Literal::Text(text),
         ) if text.trim_ascii().len() > DATE_BYTES => {
             // A DATE column discards the time of day.
-            let date: Date = String::from_utf8_lossy(text)
-                .trim()
-                .parse()
-                .map_err(|_| "is not a date")?;
+            let time = parse_datetime(&String::from_utf8_lossy(text), true);
+            let date = time.ok_or("is not a date without a time zone")?.date();
             let text = date.to_string().bytes().take(DATE_BYTES).collect();
             return stored_key(&Literal::Text(text), column, wants_text);
         }
@@ -400,7 +418,7 @@ pub(crate) fn stored_key(
 }
 
 /// Returns whether fractional seconds have more significant digits than the column stores.
-fn is_rounded(text: &[u8], digits: u8) -> bool {
+pub(crate) fn is_rounded(text: &[u8], digits: u8) -> bool {
     let fraction = text
         .iter()
         .position(|&byte| byte == b'.')

@@ -46,7 +46,7 @@ pub(crate) enum Value {
 }
 
 /// Maximum number of names that one expression may expand to.
-const NAMES_MAX: usize = 100_000;
+pub(crate) const NAMES_MAX: usize = 100_000;
 
 impl Template {
     /// Parses a template of the form `text${..}text$->{..}`.

@@ -66,6 +66,7 @@ fn has_same_routing(new: &ShardedTable, old: &ShardedTable) -> bool {
     !splits_table
         && !splits_source
         && new.is_auto == old.is_auto
+        && new.has_only_alternative_keys_of(old)
         && new.source_naming == old.source_naming
         && new.table_naming == old.table_naming
         && strategy_extends(&new.by_source, &old.by_source)
@@ -264,7 +265,7 @@ impl Planner {
         let keys = self
             .rules
             .table_index(table)
-            .map(|index| self.rules.tables[index].key_columns());
+            .map(|index| self.rules.tables[index].routing_columns());
         let keys: Vec<String> = keys.into_iter().flatten().map(quote_identifier).collect();
 
         let query = match requirement {
@@ -315,7 +316,7 @@ impl Planner {
         };
 
         let table = &self.rules.tables[index];
-        let keys = table.key_columns();
+        let keys = table.routing_columns();
         let schema = self.schema();
         let columns = schema
             .table(&check.source, &check.physical)

@@ -31,6 +31,9 @@ pub struct Context {
     pub no_backslash_escapes: bool,
     /// Whether `sql_mode` includes NO_AUTO_VALUE_ON_ZERO, so that a key of 0 is stored as it is.
     pub no_auto_value_on_zero: bool,
+    /// Whether `sql_mode` makes MySQL truncate excess fractional seconds, or MariaDB round them.
+    /// Each does the opposite by default.
+    pub has_other_fraction_mode: bool,
     /// Whether `sql_mode` or `div_precision_increment` changes the value of expressions, so that
     /// only a server can evaluate them.
     pub has_unusual_arithmetic: bool,

@@ -13,7 +13,7 @@ use crate::constant::{Constants, KeyMatch, Literal, matching_keys, stored_key};
 use crate::hint::Hint;
 use crate::key::Key;
 use crate::names::Constraint;
-use crate::rules::{ShardedTable, Strategy};
+use crate::rules::{AlternativeKey, ShardedTable, Strategy};
 use crate::schema::Column;
 use crate::syntax::{Comparison, Expression, ExpressionKind};
 
@@ -114,7 +114,62 @@ impl TableRouter<'_, '_> {
             }
         }
 
+        for alternative in &table.alternative_keys {
+            let conditions = constraints_on(&alternative.column);
+            self.restrict_by_alternative(alternative, conditions, &mut selected);
+        }
         selected
+    }
+
+    /// Deselects the nodes that cannot have the given values of an alternative key.
+    fn restrict_by_alternative(
+        &self,
+        alternative: &AlternativeKey,
+        conditions: Vec<Constraint<'_>>,
+        selected: &mut [bool],
+    ) {
+        for values in self
+            .constraints(&alternative.column, conditions, true)
+            .values
+        {
+            let mut allowed = vec![false; selected.len()];
+            for value in &values {
+                let node = match value {
+                    KeyMatch::Nothing => continue,
+                    KeyMatch::Anything => None,
+                    KeyMatch::Key(key) => self.node_for_alternative(alternative, key).ok(),
+                };
+                match node {
+                    Some(node) => allowed[node] = true,
+                    None => allowed.fill(true),
+                }
+            }
+            for (is_selected, is_allowed) in selected.iter_mut().zip(allowed) {
+                *is_selected &= is_allowed;
+            }
+        }
+    }
+
+    /// Returns the node that a value of an alternative key selects.
+    fn node_for_alternative(
+        &self,
+        alternative: &AlternativeKey,
+        key: &Key,
+    ) -> Result<usize, Rejection> {
+        let name = &alternative.column;
+        let reject = |reason: String| {
+            Rejection::unsupported(
+                format!("{}, {name} = {key}: {reason}", self.table.name),
+                "Use a different value",
+            )
+        };
+
+        let shard_key = alternative
+            .expression
+            .evaluate(&[(name, key)])
+            .map_err(|reason| reject(reason.to_string()))?;
+        self.node_for_shard_keys(&|_| Some(Literal::Text(shard_key.clone().into_bytes())))
+            .map_err(|rejection| reject(rejection.reason))
     }
 
     /// Converts the conditions on the key column `name` to key values and bounds. A bound that
@@ -208,8 +263,42 @@ impl TableRouter<'_, '_> {
         }
     }
 
-    /// Returns the node for an inserted row.
+    /// Returns the node for an inserted row, on which all of its keys must agree.
     pub(crate) fn node_for_row(
+        &self,
+        value: &dyn Fn(&str) -> Option<Literal>,
+    ) -> Result<usize, Rejection> {
+        let table = self.table;
+        let node = self.node_for_shard_keys(value)?;
+
+        for alternative in table
+            .alternative_keys
+            .iter()
+            .filter(|_| table.nodes.len() > 1)
+        {
+            let name = &alternative.column;
+            let literal = value(name);
+            // No condition that selects a shard matches NULL.
+            if literal == Some(Literal::Null) {
+                continue;
+            }
+
+            let key = self.row_key(name, literal, true)?;
+            if self.node_for_alternative(alternative, &key)? != node {
+                return Err(Rejection::unsupported(
+                    format!(
+                        "{}.{name} = {key} selects another shard than the row's {}",
+                        table.name,
+                        table.key_columns().join(", ")
+                    ),
+                    "Provide values that agree, or correct the table's alternativeKeys",
+                ));
+            }
+        }
+        Ok(node)
+    }
+
+    fn node_for_shard_keys(
         &self,
         value: &dyn Fn(&str) -> Option<Literal>,
     ) -> Result<usize, Rejection> {
@@ -313,31 +402,39 @@ impl TableRouter<'_, '_> {
         algorithm: &Algorithm,
         row_value: &dyn Fn(&str) -> Option<Literal>,
     ) -> Result<Vec<(&'n str, Key)>, Rejection> {
-        let table = &self.table.name;
         let wants_text = matches!(algorithm, Algorithm::Inline(_));
+        names
+            .iter()
+            .map(|name| Ok((&**name, self.row_key(name, row_value(name), wants_text)?)))
+            .collect()
+    }
 
-        let mut keys = Vec::with_capacity(names.len());
-        for name in names {
-            let literal = row_value(name).ok_or_else(|| {
-                Rejection::unsupported(
-                    format!("the shard key {table}.{name} has no constant value"),
-                    "Provide a literal or a parameter",
-                )
-            })?;
+    /// Returns the key that the column `name` holds after `literal` has been written to it.
+    pub(crate) fn row_key(
+        &self,
+        name: &str,
+        literal: Option<Literal>,
+        wants_text: bool,
+    ) -> Result<Key, Rejection> {
+        let table = &self.table.name;
+        let literal = literal.ok_or_else(|| {
+            Rejection::unsupported(
+                format!("the shard key {table}.{name} has no constant value"),
+                "Provide a literal or a parameter",
+            )
+        })?;
 
-            let column = (self.column)(name);
-            let key = stored_key(&literal, column, wants_text).map_err(|reason| {
-                Rejection::unsupported(
-                    format!("the value of the shard key {table}.{name} {reason}"),
-                    "Use a different value",
-                )
-            })?;
-            if let Some(column) = column {
-                column.check_fits(&key)?;
-            }
-            keys.push((&**name, key));
+        let column = (self.column)(name);
+        let key = stored_key(&literal, column, wants_text).map_err(|reason| {
+            Rejection::unsupported(
+                format!("the value of the shard key {table}.{name} {reason}"),
+                "Use a different value",
+            )
+        })?;
+        if let Some(column) = column {
+            column.check_fits(&key)?;
         }
-        Ok(keys)
+        Ok(key)
     }
 }
 

@@ -68,8 +68,8 @@ struct RoutedTable {
 struct KeyColumn {
     name: String,
     definition: Column,
-    /// The placeholder that the column equals.
-    value: [Expression; 1],
+    /// The placeholder that the column equals. Only a table with alternative keys can lack one.
+    value: Option<Expression>,
 }
 
 type TemplateKey = (Vec<u8>, TextSettings);
@@ -116,22 +116,37 @@ impl RouteTemplate {
         let mut tables = Vec::new();
         for (member, index) in names.sharded_members() {
             let mut keys = Vec::new();
-            for name in names.key_columns(member) {
+            let has_alternatives = !planner.rules.tables[index].alternative_keys.is_empty();
+            for name in names.routing_columns(member) {
+                let definition = names.member_column_definition(member, name)?.clone();
+                let constraints = names.constraints_on(member, name);
+                if has_alternatives && constraints.is_empty() {
+                    keys.push(KeyColumn {
+                        name: name.to_owned(),
+                        definition,
+                        value: None,
+                    });
+                    continue;
+                }
+
                 // The router sees the keys as a statement of their own, which consists only of
                 // placeholders. This key is the token with the next index.
                 let token = key_parameters.len();
-                key_parameters.push(only_parameter(&lexed, &names.constraints_on(member, name))?);
+                key_parameters.push(only_parameter(&lexed, &constraints)?);
                 keys.push(KeyColumn {
                     name: name.to_owned(),
-                    definition: names.member_column_definition(member, name)?.clone(),
-                    value: [Expression {
+                    definition,
+                    value: Some(Expression {
                         span: Span {
                             from: token,
                             to: token + 1,
                         },
                         kind: ExpressionKind::Constant(token),
-                    }],
+                    }),
                 });
+            }
+            if has_alternatives && keys.iter().all(|key| key.value.is_none()) {
+                return None;
             }
             tables.push(RoutedTable { index, keys });
         }
@@ -222,7 +237,8 @@ impl RouteTemplate {
                 column: &|name| key(name).map(|key| &key.definition),
             };
             let selected = route.matching_nodes(&|name| {
-                Vec::from_iter(key(name).map(|key| Constraint::Values(&key.value)))
+                let value = key(name).and_then(|key| key.value.as_ref());
+                Vec::from_iter(value.map(|value| Constraint::Values(std::slice::from_ref(value))))
             });
 
             let node = selected.iter().position(|is_selected| *is_selected)?;
@@ -280,7 +296,7 @@ fn resolve_names<'s>(statement: &'s Statement, names: &mut NameResolver<'s, '_>)
 
     for (column, _) in assignments {
         let (member, name) = names.resolve_column(block, column)?;
-        if names.key_columns(member).contains(&&*name) {
+        if names.routing_columns(member).contains(&&*name) {
             return None;
         }
     }

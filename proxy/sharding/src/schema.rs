@@ -97,6 +97,8 @@ pub(crate) struct Column {
     pub collation: String,
     pub is_nullable: bool,
     pub is_in_primary_key: bool,
+    /// Whether the column is NULL in a row that omits it.
+    pub defaults_to_null: bool,
     /// Whether the default value differs on each server, as `UUID()` does.
     pub has_random_default: bool,
     pub is_auto_increment: bool,
@@ -105,6 +107,12 @@ pub(crate) struct Column {
 }
 
 impl Column {
+    /// Returns whether this is the key that `sql_generate_invisible_primary_key` adds. Applications
+    /// do not use it, so it need not be unique across shards.
+    pub(crate) fn is_row_id(&self) -> bool {
+        self.is_invisible && self.is_auto_increment && self.name == "my_row_id"
+    }
+
     pub(crate) fn is_timestamp(&self) -> bool {
         self.sql_type.starts_with("timestamp")
     }
@@ -231,6 +239,14 @@ impl Schema {
             collation,
             is_nullable: text(4) != "NO",
             is_in_primary_key: text(5) == "PRI",
+            // MariaDB reports this default as the text `NULL`.
+            defaults_to_null: text(4) != "NO"
+                && row
+                    .get(7)
+                    .copied()
+                    .flatten()
+                    .is_none_or(|default| default == b"NULL")
+                && !extra.contains("generated"),
             has_random_default: RANDOM_FUNCTIONS.iter().any(is_called),
             is_auto_increment: extra.contains("auto_increment"),
             is_invisible: extra.contains("invisible"),
@@ -307,7 +323,7 @@ impl Schema {
             .iter()
             .filter(|rule| rule.has_exact_key == Some(true))
         {
-            let keys = rule.key_columns();
+            let keys = rule.routing_columns();
             for node in &rule.nodes {
                 let tables = self.sources.get_mut(&rules.sources[node.source]);
                 let table = tables.and_then(|tables| tables.get_mut(&node.table.to_lowercase()));

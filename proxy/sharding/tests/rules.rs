@@ -59,7 +59,9 @@ fn invalid_rules_are_reported_with_their_line() {
         ),
         (
             "- !SHARDING\n  shardingAlgorithms:\n    own: {type: CLASS_BASED, props: {strategy: STANDARD, algorithmClassName: com.x.Own}}\n",
-            "4: shardingAlgorithms.own: CLASS_BASED: com.x.Own is Java code and cannot run in Diwan; use an INLINE expression instead",
+            "4: shardingAlgorithms.own: CLASS_BASED: com.x.Own is Java code and cannot run in Diwan; use an INLINE expression instead. \
+             If either of two columns selects the shard, shard by one and give the table \
+             `alternativeKeys: {OTHER_COLUMN: EXPRESSION}`. Then verify the rule with `diwan db check --rows`",
         ),
         (
             "- !SHARDING\n  shardingAlgorithms:\n    own: {type: MOD, props: {sharding-count: 0}}\n",

@@ -349,6 +349,8 @@ impl Session {
         context.ansi_quotes = has_mode(sql_mode, "ANSI_QUOTES");
         context.no_backslash_escapes = has_mode(sql_mode, "NO_BACKSLASH_ESCAPES");
         context.no_auto_value_on_zero = has_mode(sql_mode, "NO_AUTO_VALUE_ON_ZERO");
+        context.has_other_fraction_mode = has_mode(sql_mode, "TIME_TRUNCATE_FRACTIONAL")
+            || has_mode(sql_mode, "TIME_ROUND_FRACTIONAL");
         // 4 is the server's default for `div_precision_increment`.
         context.has_unusual_arithmetic = division_digits != b"4"
             || ["HIGH_NOT_PRECEDENCE", "NO_UNSIGNED_SUBTRACTION", "ORACLE"]

@@ -62,7 +62,7 @@ impl Interval {
     }
 
     /// Returns the start of the interval with this index.
-    fn interval_start(&self, index: i64) -> Option<DateTime> {
+    pub(super) fn interval_start(&self, index: i64) -> Option<DateTime> {
         let amount = index.checked_mul(self.amount)?;
         match self.unit {
             Unit::Months(months) => {

@@ -4,6 +4,7 @@
 mod interval;
 mod pattern;
 mod read;
+pub(crate) mod row_expression;
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -15,11 +15,15 @@ const PARTITIONS_MAX: i64 = 100_000;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AlgorithmError {
     #[error(
-        "CLASS_BASED: {class} is Java code and cannot run in Diwan; use an INLINE expression instead"
+        "CLASS_BASED: {class} is Java code and cannot run in Diwan; use an INLINE expression instead. \
+         If either of two columns selects the shard, shard by one and give the table \
+         `alternativeKeys: {{OTHER_COLUMN: EXPRESSION}}`. Then verify the rule with `diwan db check --rows`"
     )]
     JavaClass { class: String },
     #[error("unknown algorithm type {0}")]
     UnknownType(String),
+    #[error("unsupported prefix <{0}>; use <GROOVY>, <LITERAL> or <INTERVAL>")]
+    UnknownNotation(String),
     #[error("{kind} has no property {name}")]
     UnknownProperty { kind: &'static str, name: String },
     #[error("{kind} needs {name}")]
@@ -131,7 +135,9 @@ impl Algorithm {
 }
 
 fn read_inline(expression: &str) -> Result<Algorithm, AlgorithmError> {
-    Ok(Algorithm::Inline(Template::read(expression.trim())?))
+    let expression = expression.trim();
+    let expression = expression.strip_prefix("<GROOVY>").unwrap_or(expression);
+    Ok(Algorithm::Inline(Template::read(expression)?))
 }
 
 /// The properties of an algorithm of a known type.
@@ -312,7 +318,7 @@ impl<'a> PropertyReader<'a> {
     }
 }
 
-fn parse_integer(name: &'static str, value: &str) -> Result<i64, AlgorithmError> {
+pub(super) fn parse_integer(name: &'static str, value: &str) -> Result<i64, AlgorithmError> {
     value
         .trim()
         .parse()
@@ -323,7 +329,7 @@ fn parse_integer(name: &'static str, value: &str) -> Result<i64, AlgorithmError>
 }
 
 /// Parses the name of one of Java's `ChronoUnit` values.
-fn parse_unit(name: &str) -> Result<Unit, AlgorithmError> {
+pub(super) fn parse_unit(name: &str) -> Result<Unit, AlgorithmError> {
     Ok(match &*name.to_ascii_uppercase() {
         "SECONDS" => Unit::Seconds(1),
         "MINUTES" => Unit::Seconds(60),

@@ -437,6 +437,17 @@ impl<'s, 'l> NameResolver<'s, 'l> {
         }
     }
 
+    /// Returns the shard keys and the alternative keys of a member.
+    pub(crate) fn routing_columns(&self, member: usize) -> Vec<&'s str> {
+        match self.members[member].kind {
+            MemberKind::Table {
+                location: TableLocation::Sharded(table),
+                ..
+            } => self.rules.tables[table].routing_columns(),
+            _ => Vec::new(),
+        }
+    }
+
     pub(crate) fn sharded_members(&self) -> impl Iterator<Item = (usize, usize)> {
         let members = self.members.iter().enumerate();
         members.filter_map(|(index, member)| match member.kind {

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use super::shard_selection::Placement;
+use super::stored_keys::possible_results;
 use super::{PlanRequest, select};
 use crate::constant::{Literal, stored_key};
+use crate::lexer::TokenKind;
 use crate::names::{BlockRole, Constraint, MemberKind, NameResolver, TableLocation};
 use crate::rewrite::{Edit, EditPart, Rewriter, RewrittenStatement, quote_identifier, table_edits};
 use crate::route::TableRouter;
@@ -70,12 +72,13 @@ impl<'s> PlanRequest<'s> {
 
         // Collect the assignments to shard keys that only the stored rows can show to be harmless.
         let mut unproven_assignments = Vec::new();
-        for assignment @ (column, value) in &update.set {
+        for (position, assignment @ (column, value)) in update.set.iter().enumerate() {
             if let Err(rejection) =
                 self.check_row_stays_in_shard(&names, &placement, block, column, value)
             {
                 if update.filter.condition.is_none()
                     || !self.is_comparable(&names, block, assignment)
+                    || self.reads_assigned_column(&names, update, position)
                 {
                     return Err(rejection);
                 }
@@ -113,17 +116,78 @@ impl<'s> PlanRequest<'s> {
         block: usize,
         (column, value): &(Column, Expression),
     ) -> bool {
-        let definition = names
-            .resolve_column(block, column)
-            .and_then(|(member, name)| names.member_column_definition(member, &name));
-        let (Some(definition), Some(literal)) = (definition, self.constants().known_value(value))
-        else {
+        let Some(key) = names.resolve_column(block, column) else {
             return false;
         };
-        // The number 7 equals the string '07', which belongs to another shard than '7'.
-        let is_converted = matches!(definition.class, TypeClass::Text { .. } | TypeClass::Binary)
-            && !matches!(literal, Literal::Text(_));
-        !is_converted && stored_key(&literal, Some(definition), false).is_ok()
+        let Some(definition) = names.member_column_definition(key.0, &key.1) else {
+            return false;
+        };
+
+        let results = possible_results(self.lexed, value);
+        let is_case = !results.iter().any(|result| std::ptr::eq(*result, value));
+        let is_comparable_result = |result: &&Expression| {
+            if let ExpressionKind::Column(other) = &result.kind {
+                return names.resolve_column(block, other).as_ref() == Some(&key);
+            }
+            let Some(literal) = self.constants().known_value(result) else {
+                return false;
+            };
+
+            let is_converted = match (&definition.class, &literal) {
+                (_, Literal::Null) => return true,
+                // The number 7 equals the string '07', which belongs to another shard than '7'.
+                (TypeClass::Text { .. } | TypeClass::Binary, _) => {
+                    !matches!(literal, Literal::Text(_))
+                }
+                // Such a result is compared as a DOUBLE, which equals several large keys.
+                (
+                    TypeClass::Integer { .. } | TypeClass::Decimal(_),
+                    Literal::Text(_) | Literal::Double(_),
+                ) => is_case,
+                _ => false,
+            };
+            !is_converted && stored_key(&literal, Some(definition), false).is_ok()
+        };
+        (!is_case || self.is_repeatable(value)) && results.iter().all(is_comparable_result)
+    }
+
+    /// Returns whether an expression has the same value each time that it is evaluated for a row.
+    fn is_repeatable(&self, value: &Expression) -> bool {
+        let has_variable = (value.span.from..value.span.to)
+            .any(|index| self.lexed.kind(index) == Some(TokenKind::UserVariable));
+        let has_call_or_query = matches!(
+            value.kind,
+            ExpressionKind::Call(_)
+                | ExpressionKind::Query(_)
+                | ExpressionKind::Exists(_)
+                | ExpressionKind::InQuery(..)
+        );
+        !has_variable
+            && !has_call_or_query
+            && value.children().all(|child| self.is_repeatable(child))
+    }
+
+    /// Returns whether the assignment at `position` may see the new value of another column, which
+    /// a read before the UPDATE cannot.
+    fn reads_assigned_column(
+        &self,
+        names: &NameResolver<'s, '_>,
+        update: &Update,
+        position: usize,
+    ) -> bool {
+        let lexed = self.lexed;
+        let span = update.set[position].1.span;
+        let is_read = |column: &Column| {
+            let name = lexed.unquoted_name(column.name).to_lowercase();
+            (span.from..span.to).any(|index| {
+                lexed.is_identifier(index) && lexed.unquoted_name(index).to_lowercase() == name
+            })
+        };
+
+        // The assignments are evaluated in order only if there is one table.
+        let may_precede =
+            |other: usize| other < position || other > position && names.members.len() > 1;
+        (0..update.set.len()).any(|other| may_precede(other) && is_read(&update.set[other].0))
     }
 
     /// Plans an UPDATE that assigns shard keys, as an ORM does when it saves a whole row. A locking
@@ -426,7 +490,7 @@ impl<'s> PlanRequest<'s> {
         };
 
         let table = &self.rules.tables[table];
-        let is_key = table.key_columns().contains(&&*name);
+        let is_key = table.routing_columns().contains(&&*name);
         let is_self_assignment = match &value.kind {
             ExpressionKind::Column(other) => {
                 names.resolve_column(block, other) == Some((member, name.clone()))
@@ -434,6 +498,17 @@ impl<'s> PlanRequest<'s> {
             _ => false,
         };
         if !is_key || is_self_assignment || table.nodes.len() == 1 {
+            return Ok(());
+        }
+
+        let literal = self.constants().known_value(value);
+        let has_alternatives = !table.alternative_keys.is_empty();
+        if literal == Some(Literal::Null)
+            && !table.key_columns().contains(&&*name)
+            && names
+                .member_column_definition(member, &name)
+                .is_some_and(|column| column.is_nullable)
+        {
             return Ok(());
         }
 
@@ -448,6 +523,9 @@ impl<'s> PlanRequest<'s> {
         let selected = router.matching_nodes(&|key| {
             if key == name {
                 vec![Constraint::Values(std::slice::from_ref(value))]
+            } else if has_alternatives {
+                // The new value must select the row's shard without the help of the other keys.
+                Vec::new()
             } else {
                 names.constraints_on(member, key)
             }
@@ -465,7 +543,8 @@ impl<'s> PlanRequest<'s> {
             _ => false,
         };
 
-        if stays_in_shard {
+        // A lenient server would clamp or truncate a value that does not fit.
+        if stays_in_shard && router.row_key(&name, literal, false).is_ok() {
             Ok(())
         } else {
             reject(

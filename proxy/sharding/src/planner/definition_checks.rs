@@ -98,7 +98,7 @@ impl PlanRequest<'_> {
                         .and_then(|index| stored_table?.column(&self.lexed.unquoted_name(index)));
                     let name = self.lexed.unquoted_name(name).to_lowercase();
                     if let Some(table) =
-                        sharded_table.filter(|table| table.key_columns().contains(&&*name))
+                        sharded_table.filter(|table| table.routing_columns().contains(&&*name))
                     {
                         hazards.extend(self.key_hazard(table, &name, old_column, attributes)?);
                     }
@@ -122,7 +122,7 @@ impl PlanRequest<'_> {
 
     fn check_removal(&self, table: &ShardedTable, column: TokenIndex) -> Result<(), Rejection> {
         let name = self.lexed.unquoted_name(column).to_lowercase();
-        let (role, remedy) = if table.key_columns().contains(&&*name) {
+        let (role, remedy) = if table.routing_columns().contains(&&*name) {
             (
                 "a shard key",
                 "Copy the rows into a table with another rule",

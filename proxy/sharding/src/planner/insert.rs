@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::insert_keys::{KeyValue, has_gaps};
 use super::shard_selection::Placement;
 use super::{PlanRequest, select};
-use crate::constant::{Literal, is_utf8};
+use crate::constant::{Literal, is_utf8, stored_key};
 use crate::names::{BlockRole, MemberKind, NameResolver, TableLocation};
 use crate::rewrite::{
     Edit, EditPart, Rewriter, RewrittenStatement, quote_identifier, string_literal, table_edits,
@@ -63,7 +63,6 @@ impl<'s> PlanRequest<'s> {
             table,
             columns,
         };
-        target.check_duplicate_key_update(insert)?;
 
         let Some(given_columns) = self.given_columns(insert, columns) else {
             return reject(
@@ -71,6 +70,8 @@ impl<'s> PlanRequest<'s> {
                 "List them explicitly: INSERT INTO t (a, b) ..",
             );
         };
+
+        target.check_duplicate_key_update(insert, &given_columns)?;
 
         let plan = if let InsertRows::Query(query) = &insert.rows {
             names.link_keys_to_select(query, &given_columns, &table.key_columns());
@@ -199,9 +200,13 @@ impl<'s> NameResolver<'s, '_> {
 
 impl InsertTarget<'_, '_> {
     /// Rejects an ON DUPLICATE KEY UPDATE that could move a row to another shard.
-    fn check_duplicate_key_update(&self, insert: &Insert) -> Result<(), Rejection> {
+    fn check_duplicate_key_update(
+        &self,
+        insert: &Insert,
+        given_columns: &[String],
+    ) -> Result<(), Rejection> {
         let lexed = self.request.lexed;
-        let keys = self.table.key_columns();
+        let keys = self.table.routing_columns();
 
         let is_same = |column: &Column, value: &Expression| {
             let value = match &value.kind {
@@ -216,15 +221,43 @@ impl InsertTarget<'_, '_> {
             matches!(value.map(|value| &value.kind), Some(ExpressionKind::Column(other)) if name(other.name) == name(column.name))
         };
 
+        // A constant that every row also inserts has the effect of `VALUES(column)`.
+        let is_repeated = |name: &str, value: &Expression| {
+            let key = |value: &Expression| {
+                let literal = self.request.constants().value(value)?;
+                Some(match literal {
+                    Literal::Null => None,
+                    _ => Some(stored_key(&literal, self.column(name), false).ok()?),
+                })
+            };
+            let position = given_columns.iter().position(|column| column == name);
+            let (Some(position), Some(rows), Some(assigned)) =
+                (position, insert.value_rows(), key(value))
+            else {
+                return false;
+            };
+            // A row that requests a new key does not store its constant.
+            let is_generated = self
+                .table
+                .key
+                .as_ref()
+                .is_some_and(|key| key.column.eq_ignore_ascii_case(name))
+                && self.request.classify_key_value(Some(value), true) == KeyValue::Generated;
+            !is_generated
+                && rows.iter().all(|row| {
+                    row.get(position).and_then(|value| key(value)).as_ref() == Some(&assigned)
+                })
+        };
+
         for (column, value) in &insert.update {
             let name = lexed.unquoted_name(column.name).to_lowercase();
-            if keys.contains(&&*name) && !is_same(column, value) {
+            if keys.contains(&&*name) && !is_same(column, value) && !is_repeated(&name, value) {
                 return reject(
                     format!(
                         "ON DUPLICATE KEY UPDATE would move a row of {} to another shard",
                         self.table.name
                     ),
-                    format!("Do not assign {name}"),
+                    format!("Do not assign {name}, or assign VALUES({name})"),
                 );
             }
         }
@@ -271,6 +304,16 @@ impl InsertTarget<'_, '_> {
         given_columns: &[String],
     ) -> Result<Plan, Rejection> {
         let request = self.request;
+        if !self.table.alternative_keys.is_empty() && self.table.nodes.len() > 1 {
+            return reject(
+                format!(
+                    "INSERT .. SELECT cannot verify the alternativeKeys of {}",
+                    self.table.name
+                ),
+                "Insert the rows with VALUES",
+            );
+        }
+
         let generated_key_column = self.table.key.as_ref().map(|key| key.column.to_lowercase());
         let auto_increment_columns = self
             .columns
@@ -278,7 +321,7 @@ impl InsertTarget<'_, '_> {
             .unwrap_or_default();
         let auto_increment_columns = auto_increment_columns
             .iter()
-            .filter(|column| column.is_auto_increment);
+            .filter(|column| column.is_auto_increment && !column.is_row_id());
         let mut generated_columns = generated_key_column
             .into_iter()
             .chain(auto_increment_columns.map(|column| column.name.to_lowercase()));
@@ -494,8 +537,14 @@ impl InsertTarget<'_, '_> {
             {
                 return Some(new_key.clone());
             }
-            let index = given_columns.iter().position(|name| name == column)?;
-            request.constants().known_value(row.get(index)?)
+            let index = given_columns.iter().position(|name| name == column);
+            match index.and_then(|index| row.get(index)) {
+                Some(value) if !request.is_default(value) => request.constants().known_value(value),
+                _ => self
+                    .column(column)?
+                    .defaults_to_null
+                    .then_some(Literal::Null),
+            }
         };
 
         let column = |name: &str| self.column(name);
@@ -566,7 +615,8 @@ impl InsertTarget<'_, '_> {
         given_columns: &[String],
         rows: &[Vec<&Expression>],
     ) -> Result<(), Rejection> {
-        let Some(column) = self.columns.and_then(schema::Table::auto_increment_column) else {
+        let column = self.columns.and_then(schema::Table::auto_increment_column);
+        let Some(column) = column.filter(|column| !column.is_row_id()) else {
             return Ok(());
         };
 

@@ -5,6 +5,7 @@ mod change;
 mod connection_state;
 mod define;
 mod definition_checks;
+mod derived_plans;
 mod effects;
 mod federation;
 mod functions;
@@ -17,6 +18,7 @@ mod qualifiers;
 mod query;
 mod select;
 mod shard_selection;
+mod stored_keys;
 mod union;
 mod unparsed;
 
@@ -177,7 +179,10 @@ impl Planner {
             match self.cache.parse(request.lexed) {
                 Ok(statement) => match request.equivalent_statement(&statement) {
                     Some(rewritten) => self.plan(&rewritten.sql, parameters, context),
-                    None => request.check_functions(request.plan_statement(&statement)?),
+                    None => match request.with_stored_keys(&statement) {
+                        Some(converted) => request.plan_derived(&converted),
+                        None => request.check_functions(request.plan_statement(&statement)?),
+                    },
                 },
                 Err(rejection) => request.check_functions(request.plan_unparsed(rejection)?),
             }

@@ -137,7 +137,9 @@ impl PlanRequest<'_> {
         let new_name = self.lexed.unquoted_name(new.name);
         let has_same_rule = match (self.sharded_table(old), self.sharded_table(new)) {
             (Some(old), Some(new)) => {
-                old.is_sharded_like(new) && old.key_columns() == new.key_columns()
+                old.is_sharded_like(new)
+                    && old.key_columns() == new.key_columns()
+                    && new.has_only_alternative_keys_of(old)
             }
             _ => [old, new].map(|name| self.location(name)) == [TableLocation::Broadcast; 2],
         };

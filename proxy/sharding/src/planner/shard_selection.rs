@@ -569,19 +569,38 @@ fn is_colocated(
     root: &MemberNodes<'_>,
     other: &MemberNodes<'_>,
 ) -> bool {
+    let are_alike = |key: &str, other_key: &str| {
+        let columns = (
+            names.member_column_definition(root.member, key),
+            names.member_column_definition(other.member, other_key),
+        );
+        matches!(columns, (Some(first), Some(second)) if routes_equal_values_alike(root.table, first, second))
+    };
+    let are_joined = |key: &str, other_key: &str| {
+        are_alike(key, other_key) && names.is_linked((root.member, key), (other.member, other_key))
+    };
+
     let keys = root.table.key_columns();
     let others = other.table.key_columns();
-    root.table.binding == other.table.binding
-        && !keys.is_empty()
-        && keys.len() == others.len()
-        && keys.iter().zip(&others).all(|(key, other_key)| {
-            let columns = (
-                names.member_column_definition(root.member, key),
-                names.member_column_definition(other.member, other_key),
-            );
-            matches!(columns, (Some(first), Some(second)) if routes_equal_values_alike(root.table, first, second))
-                && names.is_linked((root.member, key), (other.member, other_key))
+    if root.table.binding != other.table.binding || keys.is_empty() || keys.len() != others.len() {
+        return false;
+    }
+    if keys
+        .iter()
+        .zip(&others)
+        .all(|(key, other_key)| are_joined(key, other_key))
+    {
+        return true;
+    }
+
+    // Equivalent alternative keys yield the same value for the only shard key of both tables.
+    root.table.alternative_keys.iter().any(|key| {
+        other.table.alternative_keys.iter().any(|other_key| {
+            key.is_equivalent(other_key)
+                && are_joined(&key.column, &other_key.column)
+                && are_alike(keys[0], others[0])
         })
+    })
 }
 
 /// Returns whether equal values in two columns map to the same shard. For example, -1 has different

@@ -174,7 +174,7 @@ fn check_not_key(
         return Ok(());
     };
 
-    let mut keys = table.key_columns();
+    let mut keys = table.routing_columns();
     keys.extend(table.key.as_ref().map(|key| &*key.column));
     if column
         .names()

@@ -4,7 +4,7 @@
 use super::rules::{TableRule, is_same_name};
 
 use crate::Rejection;
-use crate::compound::is_stored_program;
+use crate::compound::{is_stored_program, runs_dynamic_sql};
 use crate::lexer::{Lexed, TokenKind};
 use crate::syntax::TokenIndex;
 
@@ -14,12 +14,8 @@ pub(super) fn reject_indirect_sql(lexed: &Lexed<'_>) -> Result<(), Rejection> {
         0,
         &["SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH"],
     ) || lexed.token_is_any(0, &["CREATE", "ALTER"]) && !is_stored_program(lexed);
-    let is_indirect = |index: TokenIndex| {
-        lexed.token_is(index, "PREPARE") && lexed.token_is(index + 2, "FROM")
-            || lexed.token_is(index, "EXECUTE") && lexed.token_is(index + 1, "IMMEDIATE")
-    };
 
-    if lexed.token_is(0, "GET") || !is_simple && (0..lexed.tokens.len()).any(is_indirect) {
+    if lexed.token_is(0, "GET") || !is_simple && runs_dynamic_sql(lexed) {
         return Err(Rejection::unsupported(
             "PREPARE, EXECUTE IMMEDIATE and GET DIAGNOSTICS could bypass the rules for encrypted and masked columns",
             "Use the driver's prepared statements, and SHOW WARNINGS",

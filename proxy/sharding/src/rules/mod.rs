@@ -1,5 +1,6 @@
 //! The `rules:` section of a configuration: the location of each table and its sharding strategies.
 
+mod alternative_keys;
 mod binding;
 mod periods;
 pub(crate) mod read;
@@ -13,6 +14,7 @@ use diwan_core_document::Node;
 use crate::Schema;
 use crate::algorithm::{Algorithm, NamingScheme};
 use crate::protection::Protection;
+pub(crate) use alternative_keys::AlternativeKey;
 pub use periods::{NewTable, PeriodOutlook, PeriodPlan, TableState};
 
 /// An error or warning about a rule.
@@ -61,6 +63,7 @@ pub(crate) struct ShardedTable {
     pub source_names: Vec<Arc<str>>,
     pub by_source: Strategy,
     pub by_table: Strategy,
+    pub alternative_keys: Vec<AlternativeKey>,
     pub source_naming: NamingScheme,
     pub table_naming: NamingScheme,
     /// Whether the table is in `autoTables`, whose physical tables are numbered across all sources.
@@ -205,6 +208,15 @@ impl ShardedTable {
                 },
                 _ => false,
             })
+            || self
+                .alternative_keys
+                .iter()
+                .any(|key| key.expression.is_hashed)
+    }
+
+    /// Returns whether a hint selects the data source or the table of a row.
+    pub(crate) fn is_hinted(&self) -> bool {
+        matches!(self.by_source, Strategy::Hint(_)) || matches!(self.by_table, Strategy::Hint(_))
     }
 
     /// Returns whether equal keys select the data node with the same index in both tables.

@@ -11,8 +11,8 @@ use super::{
     DataNode, Diagnostic, GeneratedKey, Generator, Rules, ShardedTable, SinglePattern, Strategy,
     binding,
 };
-use crate::algorithm::{Algorithm, NamingScheme};
-use crate::{groovy, protection};
+use crate::algorithm::{Algorithm, NamingScheme, row_expression};
+use crate::protection;
 
 struct RuleReader<'a> {
     diagnostics: Vec<Diagnostic>,
@@ -427,6 +427,7 @@ impl<'a> RuleReader<'a> {
             "databaseStrategy",
             "tableStrategy",
             "keyGenerateStrategy",
+            "alternativeKeys",
             "auditStrategy",
             "exactShardingKey",
             "createAhead",
@@ -445,7 +446,7 @@ impl<'a> RuleReader<'a> {
                 names.collect::<Vec<_>>().join(",")
             }
         };
-        let nodes = match groovy::expand_names(&names) {
+        let nodes = match row_expression::expand_names(&names) {
             Ok(names) => names,
             Err(reason) => {
                 return self.report_error(entry.line, format!("{path}.actualDataNodes: {reason}"));
@@ -465,6 +466,7 @@ impl<'a> RuleReader<'a> {
             &format!("{path}.tableStrategy"),
         );
         self.add_table(rule, entry, &nodes, by_source, by_table, false);
+        self.read_alternative_keys(entry);
     }
 
     /// Reads an entry of `autoTables`, whose algorithm determines the number of physical tables.
@@ -476,13 +478,14 @@ impl<'a> RuleReader<'a> {
             "actualDataSources",
             "shardingStrategy",
             "keyGenerateStrategy",
+            "alternativeKeys",
             "auditStrategy",
             "exactShardingKey",
         ];
         self.check_keys(node, &path, &keys);
 
         let sources = match node.get("actualDataSources").and_then(scalar_str) {
-            Some(names) => groovy::expand_names(names),
+            Some(names) => row_expression::expand_names(names),
             None => Ok(self.rules.sources.iter().map(ToString::to_string).collect()),
         };
         let sources = match sources {
@@ -510,6 +513,19 @@ impl<'a> RuleReader<'a> {
             .map(|index| format!("{}.{}_{index}", sources[index % sources.len()], entry.key))
             .collect();
         self.add_table(rule, entry, &nodes, Strategy::None, strategy, true);
+        self.read_alternative_keys(entry);
+    }
+
+    fn read_alternative_keys(&mut self, table: &Entry) {
+        if let Some(node) = table.node.get("alternativeKeys")
+            && let Some(index) = self.rules.table_index(&table.key)
+            && let Err(reason) = self.rules.tables[index].set_alternative_keys(node)
+        {
+            self.report_error(
+                node.line,
+                format!("{}.alternativeKeys: {reason}", table.key),
+            );
+        }
     }
 
     /// Adds a sharded table with the data nodes `names`, each of the form `SOURCE.TABLE`. Reports
@@ -579,6 +595,7 @@ impl<'a> RuleReader<'a> {
             source_names: Vec::new(),
             by_source,
             by_table,
+            alternative_keys: Vec::new(),
             is_auto,
             key,
             needs_key,

@@ -1,6 +1,6 @@
 //! The values that a column type can store.
 
-use super::Column;
+use super::{Column, TypeClass};
 use crate::Rejection;
 use crate::key::Key;
 use crate::lexer::{Lexed, TokenKind};
@@ -45,11 +45,40 @@ pub(crate) fn type_length(sql_type: &str) -> Option<u32> {
 }
 
 impl Column {
+    /// Returns whether the type is CHAR, which drops trailing spaces under every collation.
+    pub(crate) fn is_char(&self) -> bool {
+        self.sql_type.starts_with("char")
+    }
+
+    /// Returns whether the column would append zero bytes to a value.
+    pub(crate) fn pads(&self, value: &[u8]) -> bool {
+        self.sql_type.starts_with("binary")
+            && type_length(&self.sql_type).is_some_and(|length| value.len() < length as usize)
+    }
+
+    /// Returns the range of a numeric type. For a decimal, it applies to the unscaled value.
+    fn range(&self) -> Option<(i128, i128)> {
+        if self.sql_type.starts_with("year") {
+            // A server adds a century to smaller numbers.
+            return Some((1901, 2155));
+        }
+        if !matches!(self.class, TypeClass::Decimal(_)) {
+            return integer_range(&self.sql_type);
+        }
+
+        let max = 10i128.checked_pow(type_length(&self.sql_type)?)? - 1;
+        let is_unsigned = self.sql_type.contains("unsigned");
+        Some((if is_unsigned { 0 } else { -max }, max))
+    }
+
     /// Rejects a shard key as a strict server would. With IGNORE or a lax SQL mode, a server would
     /// store another value, which belongs in another shard.
     pub(crate) fn check_fits(&self, key: &Key) -> Result<(), Rejection> {
-        if let Some(((min, max), value)) =
-            integer_range(&self.sql_type).zip(key.to_string().parse().ok())
+        let number = match key {
+            Key::Decimal(digits, _) | Key::Big(digits) => Some(*digits),
+            key => key.long_value().map(i128::from),
+        };
+        if let Some(((min, max), value)) = self.range().zip(number)
             && !(min..=max).contains(&value)
         {
             return Err(Rejection::new(

@@ -116,7 +116,7 @@ struct QueryAnalysis<'r, 's> {
 }
 
 /// Replaces the arguments that refer to a rewritten statement with those of the original.
-fn rebase_arguments(arguments: &mut [Argument], original: &[Argument]) {
+pub(super) fn rebase_arguments(arguments: &mut [Argument], original: &[Argument]) {
     for argument in arguments {
         if let Argument::Client(index) = *argument {
             *argument = original
@@ -299,7 +299,7 @@ fn too_many_tables_error() -> Rejection {
 
 impl PlanRequest<'_> {
     /// Returns the start of a statement that has the client's routing hints.
-    fn start_with_hints(&self) -> RewrittenStatement {
+    pub(super) fn start_with_hints(&self) -> RewrittenStatement {
         let lexed = self.lexed;
         let mut written = RewrittenStatement::default();
         for hint in &lexed.hints {

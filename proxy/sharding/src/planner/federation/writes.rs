@@ -2,7 +2,7 @@
 
 use super::portable::{CLOCK_FUNCTIONS, portable_columns};
 use super::subquery::ValueDestination;
-use super::{QueryAnalysis, Subquery, rebase_arguments};
+use super::{QueryAnalysis, Subquery};
 use crate::names::{AnalysisTrace, BlockRole};
 use crate::planner::{PlanRequest, Planner};
 use crate::rewrite::RewrittenStatement;
@@ -115,19 +115,6 @@ impl Planner {
 }
 
 impl<'s> PlanRequest<'s> {
-    /// Plans a statement that was derived from this one, with references to the client's
-    /// parameters.
-    fn plan_derived(&self, written: &RewrittenStatement) -> Option<Plan> {
-        let mut plan = self
-            .planner
-            .plan(&written.sql, &written.values(self.parameters), self.context)
-            .ok()?;
-        for part in parts_mut(&mut plan)? {
-            rebase_arguments(&mut part.parameters, &written.parameters);
-        }
-        Some(plan)
-    }
-
     /// Plans an UPDATE or DELETE with LIMIT across shards in two steps. A locking query first finds
     /// out how many of the rows each shard has, and the write then runs with those limits.
     fn plan_limited_write(
@@ -150,7 +137,7 @@ impl<'s> PlanRequest<'s> {
             Vec::new(),
             &mut unlimited,
         );
-        let mut write = self.plan_derived(&unlimited)?;
+        let mut write = self.plan_derived(&unlimited).ok()?;
 
         let select_prefix = format!("SELECT {FIRST_SHARD_NUMBER}");
         let mut query = self.start_with_hints();
@@ -159,7 +146,7 @@ impl<'s> PlanRequest<'s> {
         query.push_sql(" ");
         self.copy_tokens(filter.span, Vec::new(), &mut query);
         query.push_sql(" FOR UPDATE");
-        let mut selection = self.plan_derived(&query)?;
+        let mut selection = self.plan_derived(&query).ok()?;
 
         // Both statements have the same table and condition, so their parts correspond.
         let counts = vec![0; parts_mut(&mut write)?.len()];
@@ -202,7 +189,7 @@ impl<'s> PlanRequest<'s> {
         };
 
         self.sharded_table(name)?
-            .key_columns()
+            .routing_columns()
             .into_iter()
             .find_map(|key| {
                 let position = given_columns.iter().position(|column| column == key)?;

@@ -101,6 +101,18 @@ pub(super) fn plan_merge<'s>(
         );
     }
 
+    let lexed = request.lexed;
+    let skips_locked = query.locks
+        && (query.limit_position..query.span.to)
+            .any(|index| lexed.token_is(index, "LOCKED") && lexed.follows(index, &["SKIP"]));
+    if skips_locked && query.limit.is_some() {
+        return reject(
+            "SKIP LOCKED with LIMIT would lock that many rows in every shard, and leave none for other clients",
+            "Add a condition on the shard key. Or select candidate keys without locks, and lock them \
+             with WHERE key IN (..) FOR UPDATE SKIP LOCKED",
+        );
+    }
+
     let builder = MergeBuilder {
         request,
         names,
