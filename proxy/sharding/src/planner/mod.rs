@@ -324,7 +324,9 @@ impl<'a> PlanRequest<'a> {
 
     fn plan_statement(&self, statement: &'a Statement) -> Result<Plan, Rejection> {
         match statement {
-            Statement::Query(query) => self.plan_query(query),
+            Statement::Query(query) => self
+                .plan_query(query)
+                .or_else(|rejection| self.plan_count_without_join().ok_or(rejection)),
             Statement::Insert(insert) => self.plan_insert(insert),
             Statement::Update(update) => self.plan_update(update),
             Statement::Delete(delete) => self.plan_delete(delete),

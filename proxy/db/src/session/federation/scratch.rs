@@ -51,6 +51,16 @@ const SETUP_STATEMENTS: [&str; 2] = [
 const OPTIONAL_SETUP_STATEMENTS: [&str; 2] =
     ["SET sql_log_bin = 0", "SET sql_require_primary_key = 0"];
 
+/// The errors of `sql_require_primary_key` and of MariaDB's `innodb_force_primary_key`.
+const MISSING_KEY_ERRORS: [u16; 2] = [3750, 1173];
+
+/// A primary key that affects neither `*` nor an INSERT without a column list.
+const HIDDEN_KEY: &str = "diwan_row_id BIGINT AUTO_INCREMENT INVISIBLE PRIMARY KEY";
+
+/// Size above which a loaded string is escaped, in bytes. In hexadecimal it would be twice as long,
+/// and could exceed `max_allowed_packet`.
+const HEX_BYTES_MAX: usize = 64 << 10;
+
 /// Settings for loading, under which every stored value is valid.
 const SET_LOAD_MODE: &str = "SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES'";
 
@@ -79,6 +89,34 @@ fn write_string(text: &[u8], is_binary: bool, out: &mut Vec<u8>) {
     out.push(b'\'');
 }
 
+/// Appends a string literal for a connection that has the settings for loading.
+fn write_escaped_string(text: &[u8], is_binary: bool, out: &mut Vec<u8>) {
+    out.extend_from_slice(if is_binary { b"_binary'" } else { b"'" });
+    for &byte in text {
+        if matches!(byte, b'\'' | b'\\') {
+            out.push(byte);
+        }
+        out.push(byte);
+    }
+    out.push(b'\'');
+}
+
+/// Returns the definition of a fragment's table with [`HIDDEN_KEY`].
+fn with_primary_key(fragment: &Fragment) -> Vec<u8> {
+    let table = &fragment.table;
+    let sql = &fragment.create.sql;
+    let Some(rest) = sql.strip_prefix(format!("CREATE TEMPORARY TABLE {table}").as_bytes()) else {
+        return sql.clone();
+    };
+
+    // The first attempt has created the tables whose engine needs no key.
+    let start = format!("CREATE TEMPORARY TABLE IF NOT EXISTS {table} ({HIDDEN_KEY}");
+    match rest.strip_prefix(b" (") {
+        Some(definitions) => [start.as_bytes(), b", ", definitions].concat(),
+        None => [start.as_bytes(), b")", rest].concat(),
+    }
+}
+
 /// The values of a copied row that need special treatment.
 #[derive(Default)]
 struct UnusualValues {
@@ -93,6 +131,8 @@ struct UnusualValues {
 pub(super) struct RowLiterals {
     pub(super) columns: Vec<Column>,
     types: Vec<(u8, bool)>,
+    /// Whether the literals are for a connection that has the settings for loading.
+    is_loading: bool,
 }
 
 impl RowLiterals {
@@ -105,10 +145,14 @@ impl RowLiterals {
             .iter()
             .map(|column| (column.kind, column.flags & UNSIGNED != 0))
             .collect();
-        Self { columns, types }
+        Self {
+            columns,
+            types,
+            is_loading: false,
+        }
     }
 
-    fn write_value(column: &Column, value: &Parameter, out: &mut Vec<u8>) {
+    fn write_value(&self, column: &Column, value: &Parameter, out: &mut Vec<u8>) {
         match parameter_to_value(value) {
             Value::Null => out.extend_from_slice(b"NULL"),
             Value::Integer(number) => out.extend_from_slice(number.to_string().as_bytes()),
@@ -142,7 +186,11 @@ impl RowLiterals {
                 let is_binary = column.collation == BINARY_COLLATION
                     && ColumnType::is_text(column.kind)
                     && column.kind != JSON;
-                write_string(&text, is_binary, out);
+                if self.is_loading && text.len() > HEX_BYTES_MAX {
+                    write_escaped_string(&text, is_binary, out);
+                } else {
+                    write_string(&text, is_binary, out);
+                }
             }
         }
     }
@@ -157,7 +205,7 @@ impl RowLiterals {
                 out.push(b',');
             }
             let start = out.len();
-            Self::write_value(column, &value, out);
+            self.write_value(column, &value, out);
 
             let literal = &out[start..];
             unusual.has_invalid_date |=
@@ -183,7 +231,7 @@ impl RowLiterals {
                 || column.kind == DECIMAL
                 || value.value.is_none()
             {
-                Self::write_value(column, &value, &mut out);
+                self.write_value(column, &value, &mut out);
             }
             String::from_utf8_lossy(&out).into_owned()
         };
@@ -250,16 +298,36 @@ impl ScratchConnection {
             return Err(error);
         }
 
-        let mut statements = vec![SET_LOAD_MODE.as_bytes()];
+        match self
+            .run_definitions(federation, parameters, |fragment| {
+                fragment.create.sql.clone()
+            })
+            .await
+        {
+            Err(BackendError::Server(error)) if MISSING_KEY_ERRORS.contains(&error.number) => {
+                self.run_definitions(federation, parameters, with_primary_key)
+                    .await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn run_definitions(
+        &mut self,
+        federation: &Federation,
+        parameters: &[Parameter],
+        definition: fn(&Fragment) -> Vec<u8>,
+    ) -> Result<(), BackendError> {
+        let mut statements = vec![SET_LOAD_MODE.as_bytes().to_vec()];
         for fragment in &federation.fragments {
             let FragmentRows::Subquery(_) = fragment.rows else {
-                statements.push(&fragment.create.sql);
+                statements.push(definition(fragment));
                 continue;
             };
 
             let part = Part {
                 source: federation.query.source.clone(),
-                sql: fragment.create.sql.clone(),
+                sql: definition(fragment),
                 parameters: fragment.create.parameters.clone(),
             };
             send_part(
@@ -362,7 +430,10 @@ impl ScratchConnection {
 
     /// Sets the column definitions of the following rows.
     pub(crate) fn set_columns(&mut self, definitions: &[impl AsRef<[u8]>]) {
-        self.literals = RowLiterals::new(definitions);
+        self.literals = RowLiterals {
+            is_loading: true,
+            ..RowLiterals::new(definitions)
+        };
         // Servers encode the result of an expression on BIT values in different ways.
         if self.is_subquery
             && self

@@ -16,6 +16,7 @@
 //! - A write never runs on copies. `writes.rs` plans the reads after which the shards can run it.
 
 mod columns;
+mod counts;
 mod derived;
 mod filters;
 mod json;

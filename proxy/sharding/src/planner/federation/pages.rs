@@ -167,6 +167,18 @@ impl QueryAnalysis<'_, '_> {
                 .all(|column| is_given(&column.name.to_lowercase()))
     }
 
+    /// Returns whether each row of the preceding members matches at most one row of a member.
+    pub(super) fn joins_at_most_one_row(&self, joined: usize, filters: &Filters<'_>) -> bool {
+        self.is_unique(joined, |column| {
+            filters.edges.iter().any(|edge| {
+                edge.reduces
+                    && edge.own.0 == joined
+                    && edge.own.1 == column
+                    && edge.other.0 < joined
+            })
+        })
+    }
+
     /// Returns the page of a member if it is the first table of a suitable block.
     ///
     /// A page is the ORDER BY and LIMIT with which only the needed rows of the table are copied.
@@ -196,16 +208,8 @@ impl QueryAnalysis<'_, '_> {
         let mut clauses = self.page_order_clause(member, table)?;
 
         // If no join multiplies rows, the skipped result rows are the table's first ones.
-        let has_only_to_one_joins = members.all(|joined| {
-            self.is_unique(joined, |column| {
-                filters.edges.iter().any(|edge| {
-                    edge.reduces
-                        && edge.own.0 == joined
-                        && edge.own.1 == column
-                        && edge.other.0 < joined
-                })
-            })
-        });
+        let has_only_to_one_joins =
+            members.all(|joined| self.joins_at_most_one_row(joined, filters));
 
         // The copy then skips those rows, and the query's own offset becomes 0.
         let offset_edit = limit
