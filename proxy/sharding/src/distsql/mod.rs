@@ -16,9 +16,40 @@ pub use yaml::write_yaml;
 use crate::lexer::Lexed;
 use crate::{Context, Rejection};
 
-const FIRST_WORDS: [&str; 7] = [
-    "PREVIEW", "REFRESH", "EXPORT", "REGISTER", "SHOW", "CREATE", "ALTER",
+const FIRST_WORDS: [&str; 10] = [
+    "PREVIEW",
+    "REFRESH",
+    "EXPORT",
+    "REGISTER",
+    "SHOW",
+    "CREATE",
+    "ALTER",
+    "DROP",
+    "UNREGISTER",
+    "COUNT",
 ];
+
+/// The words that follow the verb only in DistSQL.
+const OBJECT_WORDS: [&str; 11] = [
+    "SHARDING",
+    "BROADCAST",
+    "SINGLE",
+    "READWRITE_SPLITTING",
+    "ENCRYPT",
+    "MASK",
+    "SHADOW",
+    "DIST",
+    "COMPUTE",
+    "UNUSED",
+    "RULES",
+];
+
+/// Returns whether a statement is DistSQL that the proxy does not implement.
+fn is_unsupported(lexed: &Lexed<'_>) -> bool {
+    let object = 1 + usize::from(lexed.token_is(1, "DEFAULT"));
+    lexed.token_is_any(object, &OBJECT_WORDS)
+        || lexed.token_is(1, "STORAGE") && lexed.token_is_any(2, &["UNIT", "UNITS"])
+}
 
 /// A DistSQL statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +98,7 @@ impl DistSql {
     ///
     /// # Errors
     ///
-    /// Fails if the statement starts like a DistSQL statement and is malformed.
+    /// Fails if the statement starts like a DistSQL statement and is malformed or unsupported.
     pub fn parse(sql: &[u8], context: &Context) -> Result<Option<Self>, Rejection> {
         // Fast path: most statements are recognized as ordinary SQL without tokenizing them.
         let first = first_word(sql);
@@ -116,6 +147,12 @@ impl DistSql {
                 skips_existing: operation != Operation::AlterRule && parser.accept("IF NOT EXISTS"),
                 definitions: parser.parse_clauses(0)?,
             })
+        } else if is_unsupported(&lexed) {
+            return Err(Rejection::unsupported(
+                "this DistSQL statement is not supported",
+                "EXPORT DATABASE CONFIGURATION shows the storage units and rules. To change them, edit \
+                 the configuration and reload it",
+            ));
         } else {
             return Ok(None);
         };

@@ -19,7 +19,7 @@ pub(crate) use locks::is_reserved_lock_name;
 
 /// Views of `information_schema` and `performance_schema` that describe no database and no other
 /// session.
-const PUBLIC_VIEWS: [&str; 14] = [
+const PUBLIC_VIEWS: [&str; 15] = [
     "CHARACTER_SETS",
     "COLLATIONS",
     "COLLATION_CHARACTER_SET_APPLICABILITY",
@@ -28,6 +28,8 @@ const PUBLIC_VIEWS: [&str; 14] = [
     "GLOBAL_VARIABLES",
     "KEYWORDS",
     "PLUGINS",
+    // Navicat reads it after each query. It has durations, but no statements or names.
+    "PROFILING",
     "SESSION_STATUS",
     "SESSION_VARIABLES",
     "SQL_FUNCTIONS",
