@@ -95,7 +95,7 @@ fn length_prefixed(values: &[&str]) -> Vec<u8> {
     out
 }
 
-fn string_parameter(text: &str) -> Parameter {
+pub fn string_parameter(text: &str) -> Parameter {
     Parameter {
         kind: ColumnType::VAR_STRING,
         is_unsigned: false,

@@ -99,6 +99,87 @@ impl Planner {
         checks
     }
 
+    /// Returns the checks which prove that the rules find every stored row, and the reasons why
+    /// other tables cannot pass such a check.
+    pub fn row_checks(&self) -> (Vec<PlacementCheck>, Vec<String>) {
+        let schema = self.schema();
+        let sources = &self.rules.sources;
+        let mut checks = Vec::new();
+        let mut problems = Vec::new();
+
+        // The shard of a hinted row does not depend on its values.
+        let is_checkable = |table: &&ShardedTable| table.nodes.len() > 1 && !table.is_hinted();
+        for table in self.rules.tables.iter().filter(is_checkable) {
+            for (index, node) in table.nodes.iter().enumerate() {
+                let requirement = Requirement::RoutesTo(index);
+                checks.push(self.new_check(
+                    &table.name,
+                    &sources[node.source],
+                    &node.table,
+                    requirement,
+                ));
+            }
+        }
+
+        for name in schema.table_names().collect::<BTreeSet<_>>() {
+            if let Some(table) = self.table_of_shard(name) {
+                // A copy of a whole database also has the shards that belong to another one.
+                for (source, source_name) in sources.iter().enumerate() {
+                    let mut nodes = self.rules.tables.iter().flat_map(|table| &table.nodes);
+                    let is_node = nodes
+                        .any(|node| node.source == source && node.table.eq_ignore_ascii_case(name));
+                    if !is_node && schema.table(source_name, name).is_some() {
+                        checks.push(self.new_check(
+                            &table.name,
+                            source_name,
+                            name,
+                            Requirement::Empty,
+                        ));
+                    }
+                }
+                continue;
+            }
+
+            match locate_table(&self.rules, &schema, name).0 {
+                TableLocation::Broadcast => {
+                    checks.push(self.new_check(name, &sources[0], name, Requirement::EqualCopies));
+                }
+                TableLocation::Several => {
+                    problems.push(format!(
+                        "{name}: the table is in several data sources and has no rule"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        (checks, problems)
+    }
+
+    /// Returns the sharded table that has this logical or physical name.
+    fn table_of_shard(&self, name: &str) -> Option<&ShardedTable> {
+        let logical = String::from_utf8_lossy(self.names.logical_table(name.as_bytes()));
+        Some(&self.rules.tables[self.rules.table_index(&logical)?])
+    }
+
+    /// Returns the error for a server's message about a missing table, if that is only one shard of
+    /// an existing table. The logical name alone would mislead.
+    pub fn missing_shard_message(&self, message: &[u8]) -> Option<String> {
+        let message = std::str::from_utf8(message).ok()?;
+        let (_, physical) = message.split('\'').nth(1)?.split_once('.')?;
+        let table = self.table_of_shard(physical)?;
+
+        let schema = self.schema();
+        let has_other_shard = table.nodes.iter().any(|node| {
+            !node.table.eq_ignore_ascii_case(physical)
+                && schema
+                    .table(&self.rules.sources[node.source], &node.table)
+                    .is_some()
+        });
+        has_other_shard.then(|| {
+            format!("{message}. It is a shard of {0}: create it with CREATE TABLE IF NOT EXISTS {0} (..)", table.name)
+        })
+    }
+
     fn encryption_checks(&self, table: &str, former: &Self) -> Vec<PlacementCheck> {
         let schema = self.schema();
         let (location, definition) = locate_table(&self.rules, &schema, table);

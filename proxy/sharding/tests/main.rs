@@ -1,6 +1,7 @@
 //! Integration tests that use the crate as a proxy does.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod alternative_keys;
 mod applications;
 mod federation;
 mod merging;

@@ -10,6 +10,7 @@ mod placement;
 mod recovery;
 mod replicas;
 mod roles;
+pub(crate) mod row_check;
 mod schemas;
 mod server_profile;
 mod shared_log_tasks;

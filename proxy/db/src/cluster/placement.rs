@@ -256,23 +256,32 @@ impl<'a> Verification<'a> {
             return Ok(violation);
         }
 
-        let mut first = None;
-        for (name, source) in after.shards().collect::<Vec<_>>() {
-            let mut count = None;
-            scan_rows(self.new, source, &check.query, |row| count = Some(row)).await?;
-            let (first_name, first_count) = first.get_or_insert((name, count.clone()));
-            if *first_count != count {
-                return Ok(Some(format!(
-                    "{first_name} and {name} do not have equal copies of this broadcast table"
-                )));
-            }
-        }
-        Ok(None)
+        compare_copies(self.new, after, check).await
     }
 }
 
+/// Describes the difference if the copies of a broadcast table give different results.
+pub(super) async fn compare_copies(
+    cluster: &Cluster,
+    database: &Database,
+    check: &PlacementCheck,
+) -> Result<Option<String>, BackendError> {
+    let mut first = None;
+    for (name, source) in database.shards().collect::<Vec<_>>() {
+        let mut count = None;
+        scan_rows(cluster, source, &check.query, |row| count = Some(row)).await?;
+        let (first_name, first_count) = first.get_or_insert((name, count.clone()));
+        if *first_count != count {
+            return Ok(Some(format!(
+                "{first_name} and {name} do not have equal copies of this broadcast table"
+            )));
+        }
+    }
+    Ok(None)
+}
+
 /// Passes the rows of a query to `visit`. A table that does not exist has no rows.
-async fn scan_rows(
+pub(super) async fn scan_rows(
     cluster: &Cluster,
     source: usize,
     sql: &str,

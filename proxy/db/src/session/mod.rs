@@ -295,7 +295,12 @@ impl Session {
     }
 
     fn send_error(&mut self, mut error: ServerError) {
-        if error.number != distsql::CHANGE_FAILED {
+        // 1146 is ER_NO_SUCH_TABLE.
+        if error.number == 1146
+            && let Some(text) = self.database.planner.missing_shard_message(&error.text)
+        {
+            error.text = text.into_bytes();
+        } else if error.number != distsql::CHANGE_FAILED {
             error.text = self.client.names.message(&error.text);
         }
         self.context.row_count = -1;

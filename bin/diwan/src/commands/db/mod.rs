@@ -69,6 +69,9 @@ enum Action {
         /// Also connect to the servers, and report their differences and the missing grants
         #[arg(long)]
         connect: bool,
+        /// Also read the keys of all sharded tables, and report the rows that are not in their shard
+        #[arg(long)]
+        rows: bool,
     },
     /// Show the data sources of a running proxy, its readiness and its warnings
     Status(inspect::RunningProxy),
@@ -135,7 +138,7 @@ fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
     };
     problems.iter().for_each(|problem| eprintln!("{problem}"));
 
-    if let Some(Action::Check { connect, .. }) = &arguments.action {
+    if let Some(Action::Check { connect, rows, .. }) = &arguments.action {
         print_users(&settings);
         for database in &settings.databases {
             for suggestion in database.rules.suggestions() {
@@ -150,6 +153,20 @@ fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
             let findings = tokio::runtime::Runtime::new()?.block_on(survey);
             findings.iter().for_each(|finding| println!("{finding}"));
             has_warnings |= !findings.is_empty();
+        }
+        if *rows {
+            let check = diwan_proxy_db::check_rows(&settings);
+            let report = tokio::runtime::Runtime::new()?.block_on(check)?;
+            report
+                .problems
+                .iter()
+                .for_each(|problem| println!("{problem}"));
+            println!(
+                "rows checked: {}, problems: {}",
+                report.rows,
+                report.problems.len()
+            );
+            has_warnings |= !report.problems.is_empty();
         }
         return Ok(ExitCode::from(u8::from(has_warnings)));
     }
