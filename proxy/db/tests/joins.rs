@@ -62,14 +62,21 @@ fn joins_work_on_a_server_that_requires_primary_keys() {
     ] {
         assert_eq!(client.query_ok(sql).rows, [expected], "{sql}");
     }
+}
 
-    if is_mysql() {
-        client.query_ok("SET sql_generate_invisible_primary_key = ON");
-        client.query_ok("CREATE TABLE transfer (id INT)");
-        client.query_ok("INSERT INTO transfer VALUES (1), (2), (3)");
-        client.query_ok("INSERT INTO transfer SELECT id FROM transfer");
-        assert_eq!(client.query_text("SELECT COUNT(*) FROM transfer"), "6");
+#[test]
+#[ignore = "needs a database server"]
+fn a_generated_invisible_key_does_not_prevent_inserts() {
+    if !is_mysql() {
+        return;
     }
+    let server = Server::start_with("--sql-generate-invisible-primary-key=ON");
+    let running = start_on(&server);
+    let mut client = running.client();
+    client.query_ok("CREATE TABLE transfer (id INT)");
+    client.query_ok("INSERT INTO transfer VALUES (1), (2), (3)");
+    client.query_ok("INSERT INTO transfer SELECT id FROM transfer");
+    assert_eq!(client.query_text("SELECT COUNT(*) FROM transfer"), "6");
 }
 
 #[test]
@@ -111,7 +118,7 @@ fn a_count_omits_the_joins_that_keep_its_rows() {
             true,
         ),
         (
-            "item i LEFT OUTER JOIN account a ON a.id = owner LEFT JOIN item j ON j.id = a.id",
+            "item i LEFT OUTER JOIN account a ON a.id = i.owner LEFT JOIN item j ON j.id = a.id",
             "4",
             true,
         ),

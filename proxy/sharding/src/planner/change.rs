@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::shard_selection::Placement;
-use super::stored_keys::possible_results;
 use super::{PlanRequest, select};
 use crate::constant::{Literal, stored_key};
 use crate::lexer::TokenKind;
@@ -123,7 +122,7 @@ impl<'s> PlanRequest<'s> {
             return false;
         };
 
-        let results = possible_results(self.lexed, value);
+        let results = value.possible_results(self.lexed);
         let is_case = !results.iter().any(|result| std::ptr::eq(*result, value));
         let is_comparable_result = |result: &&Expression| {
             if let ExpressionKind::Column(other) = &result.kind {

@@ -12,34 +12,10 @@ use crate::constant::{
     Literal, is_rounded, parse_datetime, parse_decimal, without_trailing_spaces,
 };
 use crate::key::Key;
-use crate::lexer::Lexed;
 use crate::names::BlockRole;
 use crate::rewrite::{Edit, EditPart, RewrittenStatement, string_literal};
 use crate::schema::{Column, TypeClass};
 use crate::syntax::{Expression, ExpressionKind, Insert, Statement, TableSource, Update};
-
-/// Returns the values that an expression can have: the results of a CASE, or else itself.
-pub(super) fn possible_results<'e>(
-    lexed: &Lexed<'_>,
-    value: &'e Expression,
-) -> Vec<&'e Expression> {
-    let first_word = (value.span.from..value.span.to).find(|&index| !lexed.token_is(index, "("));
-    let ExpressionKind::Other(operands) = &value.kind else {
-        return vec![value];
-    };
-    // In `CASE .. END + 1`, the keyword belongs to the first operand.
-    let is_case = first_word
-        .zip(operands.first())
-        .is_some_and(|(index, first)| lexed.token_is(index, "CASE") && index < first.span.from);
-    if !is_case {
-        return vec![value];
-    }
-
-    operands
-        .iter()
-        .filter(|operand| lexed.follows(operand.span.from, &["THEN", "ELSE"]))
-        .collect()
-}
 
 /// Rounds a decimal to fewer fractional digits, with halves away from zero.
 fn round_decimal(literal: &Literal, column_scale: u32) -> Option<Key> {
@@ -135,7 +111,7 @@ impl<'s> PlanRequest<'s> {
                 && names.routing_columns(member).contains(&&*name)
                 && let Some(column) = names.member_column_definition(member, &name)
             {
-                let results = possible_results(self.lexed, value);
+                let results = value.possible_results(self.lexed);
                 values.extend(results.into_iter().map(|result| (column, result)));
             }
         }
@@ -187,14 +163,17 @@ impl<'s> PlanRequest<'s> {
         let time = parse_datetime(std::str::from_utf8(text).ok()?, true)?;
 
         let has_other_mode = self.context.has_other_fraction_mode;
-        let stored = match (self.planner.is_mariadb, has_other_mode) {
-            // MySQL rounds to microseconds when it parses the value, and again when it stores it.
-            (false, false) => {
-                let parsed = reduce_fraction(time, 6, RoundMode::HalfExpand)?;
-                reduce_fraction(parsed, digits, RoundMode::HalfExpand)?
-            }
-            (true, true) if has_clock => reduce_fraction(time, digits, RoundMode::HalfExpand)?,
-            _ => reduce_fraction(time, digits, RoundMode::Trunc)?,
+        let rounds = if self.planner.is_mariadb {
+            has_other_mode && has_clock
+        } else {
+            !has_other_mode
+        };
+        let stored = if rounds {
+            // A server rounds to microseconds when it parses the value, and again when it stores it.
+            let parsed = reduce_fraction(time, 6, RoundMode::HalfExpand)?;
+            reduce_fraction(parsed, digits, RoundMode::HalfExpand)?
+        } else {
+            reduce_fraction(time, digits, RoundMode::Trunc)?
         };
         Some(stored.strftime("%Y-%m-%d %H:%M:%S%.f").to_string())
     }

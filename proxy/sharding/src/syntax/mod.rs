@@ -2,6 +2,7 @@
 //! differ only in their literals.
 
 mod aggregate;
+mod case;
 mod clauses;
 mod definition;
 mod expression;

@@ -3,14 +3,17 @@
 
 use super::QueryAnalysis;
 use crate::Plan;
-use crate::planner::{PlanRequest, Planner};
+use crate::planner::PlanRequest;
 use crate::rewrite::{Edit, RewrittenStatement};
 use crate::syntax::{ExpressionKind, JoinKind, TableSource};
 
 impl PlanRequest<'_> {
     /// Plans a count without its last join, if that join keeps the number of rows.
     pub(in crate::planner) fn plan_count_without_join(&self) -> Option<Plan> {
-        let planner: &Planner = self.planner;
+        if !self.lexed.token_is(1, "COUNT") && !self.explains {
+            return None;
+        }
+        let planner = self.planner;
         let written =
             planner.with_analysis(self.lexed.sql, self.parameters, self.context, |analysis| {
                 Ok(analysis.without_neutral_join())
