@@ -426,6 +426,10 @@ fn a_mask_is_not_stored_in_place_of_its_value() {
             ]
         };
 
+        // Only the values that the column can receive count.
+        let unrelated = "UPDATE person SET phone = CASE WHEN note IN ($v) THEN NULL END, note = $v";
+        assert_eq!(outcomes(unrelated, &masked), [true; 2], "{mask}");
+
         let is_random = mask.contains("RANDOM");
         for (index, sql) in WRITES.iter().enumerate() {
             let is_accepted = is_random && index >= OVERWRITES;

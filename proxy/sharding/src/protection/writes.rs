@@ -35,12 +35,11 @@ impl ProtectionAnalysis<'_> {
         self.analyze_source(&insert.target)?;
         self.innermost_scope().clause = Clause::Values;
 
-        let kind = WriteKind::of_insert(insert, self.lexed.token_is(0, "REPLACE"));
-        self.check_inserted_masks(insert, kind)?;
+        self.check_inserted_masks(insert)?;
 
         let rows_end = match &insert.rows {
             InsertRows::Set(assignments) => {
-                self.analyze_assignments(assignments, None, kind)?;
+                self.analyze_assignments(assignments, None, Some(insert))?;
                 assignments.last().map(|(_, value)| value.span.to)
             }
             InsertRows::Values(rows) => {
@@ -67,7 +66,7 @@ impl ProtectionAnalysis<'_> {
         let row_alias = rows_end
             .filter(|&index| self.lexed.token_is(index, "AS"))
             .map(|index| index + 1);
-        self.analyze_assignments(&insert.update, row_alias, WriteKind::MayOverwrite)?;
+        self.analyze_assignments(&insert.update, row_alias, None)?;
         self.analyze_returning(insert.returning.as_deref())
     }
 
@@ -101,7 +100,7 @@ impl ProtectionAnalysis<'_> {
         self.analyze_filter(&update.filter)?;
 
         self.innermost_scope().clause = Clause::Values;
-        self.analyze_assignments(&update.set, None, WriteKind::MayOverwrite)
+        self.analyze_assignments(&update.set, None, None)
     }
 
     pub(super) fn analyze_delete(&mut self, delete: &Delete) -> Result<(), Rejection> {
@@ -239,11 +238,12 @@ impl ProtectionAnalysis<'_> {
     }
 
     /// Analyses assignments. `row_alias` is the name of the new row in ON DUPLICATE KEY UPDATE.
+    /// `insert` is given if the assignments define a new row.
     fn analyze_assignments(
         &mut self,
         assignments: &[(Column, Expression)],
         row_alias: Option<TokenIndex>,
-        kind: WriteKind,
+        insert: Option<&Insert>,
     ) -> Result<(), Rejection> {
         for (column, value) in assignments {
             let Some(target) = self.resolve_reference(*column)? else {
@@ -260,6 +260,9 @@ impl ProtectionAnalysis<'_> {
             if copied.is_some() {
                 self.mark_visited(value.span.from..value.span.to);
             } else {
+                let kind = insert.map_or(WriteKind::MayOverwrite, |insert| {
+                    self.insert_kind(insert, &target.rule.name)
+                });
                 self.check_written_mask(&target.rule, value, kind)?;
             }
             if target.rule.encryption.is_some() {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::analysis::ProtectionAnalysis;
 use super::mask::Mask;
-use super::rules::ColumnRule;
+use super::rules::{ColumnRule, is_same_name};
 use crate::lexer::TokenKind;
 use crate::syntax::{Expression, Insert, InsertRows, TokenIndex};
 use crate::{Rejection, Value};
@@ -17,23 +17,9 @@ pub(super) enum WriteKind {
     MayOverwrite,
 }
 
-impl WriteKind {
-    pub(super) fn of_insert(insert: &Insert, is_replace: bool) -> Self {
-        if is_replace || !insert.update.is_empty() {
-            Self::MayOverwrite
-        } else {
-            Self::Adds
-        }
-    }
-}
-
 impl ProtectionAnalysis<'_> {
     /// Checks the rows of an INSERT with VALUES or a query. The target must be in scope.
-    pub(super) fn check_inserted_masks(
-        &self,
-        insert: &Insert,
-        kind: WriteKind,
-    ) -> Result<(), Rejection> {
+    pub(super) fn check_inserted_masks(&self, insert: &Insert) -> Result<(), Rejection> {
         let Some(target) = self.scopes.last().and_then(|scope| scope.relations.first()) else {
             return Ok(());
         };
@@ -57,6 +43,7 @@ impl ProtectionAnalysis<'_> {
             let Some(rule) = table.column(name) else {
                 continue;
             };
+            let kind = self.insert_kind(insert, name);
             match &insert.rows {
                 InsertRows::Values(rows) => {
                     for value in rows.iter().filter_map(|(_, row)| row.get(position)) {
@@ -70,17 +57,34 @@ impl ProtectionAnalysis<'_> {
         Ok(())
     }
 
-    /// Rejects a value for a masked column if it may be a mask. The constants inside an expression
-    /// also count, because a batch update selects each row's value with CASE.
+    /// Returns the effect of an INSERT or REPLACE on one column.
+    pub(super) fn insert_kind(&self, insert: &Insert, name: &str) -> WriteKind {
+        let mut updated = insert.update.iter().map(|(column, _)| column.name);
+        if self.lexed.token_is(0, "REPLACE")
+            || updated.any(|index| is_same_name(&self.lexed.unquoted_name(index), name))
+        {
+            WriteKind::MayOverwrite
+        } else {
+            WriteKind::Adds
+        }
+    }
+
+    /// Rejects a value for a masked column if it may be a mask, or has a constant that may be one.
     pub(super) fn check_written_mask(
         &self,
         rule: &ColumnRule,
         value: &Expression,
         kind: WriteKind,
     ) -> Result<(), Rejection> {
-        self.check_constants(rule, value.span.from..value.span.to, kind)?;
-        if value.has_column() {
-            self.check_indirect_masks(rule, kind)?;
+        for result in value.possible_results(self.lexed) {
+            self.check_constants(rule, result.span.from..result.span.to, kind)?;
+            let is_own_value = self.bare_column(result).is_some_and(|column| {
+                column.table.is_none()
+                    && is_same_name(&self.lexed.unquoted_name(column.name), &rule.name)
+            });
+            if result.has_column() && !is_own_value {
+                self.check_indirect_masks(rule, kind)?;
+            }
         }
         Ok(())
     }
