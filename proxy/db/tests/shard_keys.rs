@@ -234,3 +234,23 @@ fn the_error_for_a_missing_month_names_its_table() {
         .query_ok("DROP TABLE visit_202603");
     assert!(message("INSERT INTO visit VALUES ('2026-03-01')").contains("visit_202603"));
 }
+
+#[test]
+#[ignore = "needs a database server"]
+fn an_existing_procedure_cannot_alter_one_shard() {
+    let (running, _) = start("dynamic_procedures");
+    let mut client = running.client();
+    for sql in [
+        "CREATE TABLE item (id INT)",
+        "CREATE TABLE rate (id INT)",
+        "CREATE TABLE note (id INT)",
+        "/* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=ds_0 */ CREATE PROCEDURE add_column(name TEXT) BEGIN \
+         SET @text = CONCAT('ALTER TABLE ', name, ' ADD n INT'); PREPARE s FROM @text; EXECUTE s; END",
+        "CREATE PROCEDURE migrate() CALL add_column('rate')",
+        "CALL add_column('note')",
+    ] {
+        client.query_ok(sql);
+    }
+    assert_eq!(client.query_error("CALL add_column('item')"), 1235);
+    assert_eq!(client.query_error("CALL migrate()"), 1235);
+}

@@ -33,6 +33,12 @@ pub(crate) fn runs_dynamic_sql(lexed: &Lexed<'_>) -> bool {
     })
 }
 
+/// Returns the lower-case words of a string that could be the names of tables.
+pub(crate) fn words_in(text: &[u8]) -> impl Iterator<Item = String> {
+    text.split(|byte| byte.is_ascii() && !byte.is_ascii_alphanumeric() && !b"_$".contains(byte))
+        .map(|word| String::from_utf8_lossy(word).to_lowercase())
+}
+
 impl BlockNesting {
     /// Returns whether a semicolon after the tokens of `lexed` belongs to the body of a program.
     pub(crate) fn is_open(&mut self, lexed: &Lexed<'_>) -> bool {

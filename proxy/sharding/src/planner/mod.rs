@@ -6,6 +6,7 @@ mod connection_state;
 mod define;
 mod definition_checks;
 mod derived_plans;
+mod dynamic_sql;
 mod effects;
 mod federation;
 mod functions;

@@ -125,16 +125,7 @@ impl PlanRequest<'_> {
             return self.plan_passthrough(0);
         }
 
-        // The SQL in a string could change one shard or copy of any table.
-        let has_distributed_tables =
-            !self.rules.tables.is_empty() || !self.rules.broadcast.is_empty();
-        if has_distributed_tables && crate::compound::runs_dynamic_sql(lexed) {
-            return Err(Rejection::unsupported(
-                "PREPARE and EXECUTE IMMEDIATE would run their SQL on only one data source",
-                "Send the statements directly. If they use only the single tables of one data source, \
-                 prefix this statement with /* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=.. */",
-            ));
-        }
+        self.check_dynamic_sql()?;
 
         // Without a syntax tree, any identifier may be a table or a stored program. All that are
         // known must be in the same data source.

@@ -1,9 +1,11 @@
-//! Detection of the stored procedures that leave no state on their connection.
+//! Detection of the stored procedures that leave no state on their connection, and of those that
+//! run SQL from a string.
 
 use std::collections::{BTreeSet, HashSet};
 
 use super::Schema;
 use super::functions::{FunctionEffect, References, with_body_tokens};
+use crate::compound::{runs_dynamic_sql, words_in};
 use crate::lexer::{Lexed, TokenKind};
 
 /// Keywords that show that a body may leave state on its connection.
@@ -16,6 +18,9 @@ pub(super) struct StoredProcedure {
     /// The lower-case names of the procedures that it calls.
     calls: BTreeSet<String>,
     references: References,
+    runs_dynamic_sql: bool,
+    /// The lower-case words in its string literals.
+    quoted_words: BTreeSet<String>,
 }
 
 impl StoredProcedure {
@@ -29,7 +34,12 @@ impl StoredProcedure {
 
     fn examine(&mut self, lexed: &Lexed<'_>) {
         self.references.add(lexed);
+        self.runs_dynamic_sql |= runs_dynamic_sql(lexed);
         for index in 0..lexed.tokens.len() {
+            if lexed.kind(index) == Some(TokenKind::Text) {
+                self.quoted_words.extend(words_in(lexed.text(index)));
+            }
+
             let is_call = lexed.token_is(index, "CALL");
             if is_call {
                 self.calls
@@ -47,6 +57,28 @@ impl StoredProcedure {
 }
 
 impl Schema {
+    /// Returns the words in the strings of a procedure and of those that it calls, if one of them
+    /// runs SQL from a string.
+    pub(crate) fn dynamic_sql_words(&self, name: &str) -> Option<BTreeSet<String>> {
+        let name = name.to_lowercase();
+        let mut visited = HashSet::from([&name]);
+        let mut pending = vec![&name];
+        let mut reached = Vec::new();
+
+        while let Some(name) = pending.pop() {
+            if let Some(procedure) = self.procedures.get(name) {
+                pending.extend(procedure.calls.iter().filter(|call| visited.insert(call)));
+                reached.push(procedure);
+            }
+        }
+
+        let words = reached.iter().flat_map(|procedure| &procedure.quoted_words);
+        reached
+            .iter()
+            .any(|procedure| procedure.runs_dynamic_sql)
+            .then(|| words.cloned().collect())
+    }
+
     /// Returns whether a procedure, and each program that it calls, is known to leave no state.
     pub(crate) fn is_stateless_procedure(&self, name: &str) -> bool {
         let name = name.to_lowercase();
