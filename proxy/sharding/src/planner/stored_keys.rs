@@ -155,12 +155,15 @@ impl<'s> PlanRequest<'s> {
         })
     }
 
-    /// Returns a time with the column's number of fractional digits, if it has more.
+    /// Returns a time with the column's precision, if it has a finer one.
     fn stored_time(&self, text: &[u8], has_clock: bool, digits: u8) -> Option<String> {
-        if !is_rounded(text, digits) {
+        if has_clock && !is_rounded(text, digits) {
             return None;
         }
         let time = parse_datetime(std::str::from_utf8(text).ok()?, true)?;
+        if !has_clock && time == time.start_of_day() {
+            return None;
+        }
 
         let has_other_mode = self.context.has_other_fraction_mode;
         let rounds = if self.planner.is_mariadb {
@@ -175,6 +178,11 @@ impl<'s> PlanRequest<'s> {
         } else {
             reduce_fraction(time, digits, RoundMode::Trunc)?
         };
-        Some(stored.strftime("%Y-%m-%d %H:%M:%S%.f").to_string())
+        let format = if has_clock {
+            "%Y-%m-%d %H:%M:%S%.f"
+        } else {
+            "%Y-%m-%d"
+        };
+        Some(stored.strftime(format).to_string())
     }
 }
