@@ -2,6 +2,7 @@
 
 from concurrent.futures import FIRST_COMPLETED, wait
 
+import pymysql
 from db_operations.bank import TOTAL, Bank
 from testkit import eventually, eventually_equal, http_request
 
@@ -110,11 +111,18 @@ def lock_then_insert(trial: Trial) -> None:
 
 
 def skip_locked(trial: Trial) -> None:
-    """Workers that poll a queue get the same tasks as on one database."""
-    poll = "SELECT id FROM item WHERE id >= 0 ORDER BY id LIMIT 5 FOR UPDATE SKIP LOCKED"
+    """A poll that would lock its limit in every shard is rejected. A poll for given keys returns the same tasks as on one database."""
+    try:
+        rows = trial.session()("SELECT id FROM item WHERE id >= 0 ORDER BY id LIMIT 5 FOR UPDATE SKIP LOCKED")
+        trial.expect("a poll with LIMIT", rows, "error 1235")
+    except pymysql.Error as error:
+        trial.expect("the error of a poll with LIMIT", error.args[0], 1235)
+
+    keys = [key for key, in trial.plain_session()("SELECT id FROM item WHERE id >= 0 ORDER BY id LIMIT 15")]
+    polls = [f"SELECT id FROM item WHERE id IN ({', '.join(map(str, keys[:count]))}) ORDER BY id FOR UPDATE SKIP LOCKED" for count in (5, 10, 15)]
     taken = []
     for connect in (trial.plain_session, trial.session):
-        taken.append([connect()("BEGIN", poll) for _ in range(3)])
+        taken.append([connect()("BEGIN", poll) for poll in polls])
     trial.expect("the tasks of three workers", taken[1], taken[0])
 
 
