@@ -108,8 +108,8 @@ pub(super) fn plan_merge<'s>(
     if skips_locked && query.limit.is_some() {
         return reject(
             "SKIP LOCKED with LIMIT would lock that many rows in every shard, and leave none for other clients",
-            "Add a condition on the shard key. Or select candidate keys without locks, and lock them \
-             with WHERE key IN (..) FOR UPDATE SKIP LOCKED",
+            "Add a condition on the shard key. Or select candidate keys without locks, and claim each \
+             with WHERE key = .. FOR UPDATE SKIP LOCKED",
         );
     }
 
