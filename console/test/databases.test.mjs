@@ -24,11 +24,15 @@ await until("the proxy", async () => (await node.get("/db/v1/proxies")).reports.
 
 test("the page is accessible", (page) => checkPages(page, ["/databases"]));
 
-test("a proxy shows its data sources and unfinished transactions until it stops", async (page) => {
+test("a proxy shows its data sources, slow statements and unfinished transactions until it stops", async (page) => {
   await open(page, "/databases");
   await shows(row(page, "ds_0"), "Healthy");
   await shows(row(page, "Unreachable"), MARKUP);
   await shows(row(page, "Degraded"), `${node.host}:3307`);
+
+  const login = ["--no-defaults", `--host=${node.host}`, "--port=3307", "-uroot", "-proot", "bank"];
+  await run("mariadb", [...login, "-e", "SELECT SLEEP(1.1) AS `<b>nap</b>`, 'secret'"]);
+  await shows(row(page, "SELECT SLEEP(?) AS `<b>nap</b>`, ?").last(), "root");
 
   const branch = "'diwan-00000000000000aa-1-7','1',1146572337";
   await sql(`CREATE TABLE t (id INT); XA START ${branch}; INSERT INTO t VALUES (1); XA END ${branch}; XA PREPARE ${branch}`);

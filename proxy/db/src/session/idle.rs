@@ -50,7 +50,9 @@ impl Session {
             // The transaction cannot commit, so its locks on the other servers are released now.
             self.held.clear();
             self.release_connections();
-            self.set_scope(TransactionScope::Lost);
+            self.set_scope(TransactionScope::Lost(
+                "a connection of the transaction was lost",
+            ));
         }
     }
 }

@@ -45,8 +45,8 @@ pub(super) enum TransactionScope {
     Snapshot,
     /// The common snapshot of the queries of one read. The client is not in a transaction.
     Statement,
-    /// A transaction that was rolled back between two commands, because a connection had failed.
-    Lost,
+    /// A transaction that was rolled back without the client's knowledge, for this cause.
+    Lost(&'static str),
 }
 
 pub(crate) struct Transaction {
@@ -186,10 +186,13 @@ impl Session {
         if held.branch.is_some() {
             return Ok(());
         }
+        if let TransactionScope::Lost(cause) = transaction.scope {
+            let name = held.backend.name.clone();
+            let reason = format!("the transaction has been rolled back, because {cause}");
+            return Err(BackendError::Lost { name, reason });
+        }
         // A member that joins again is a new connection, which lacks the earlier changes.
-        if transaction.scope == TransactionScope::Lost
-            || transaction.members.contains(&held.backend.source)
-        {
+        if transaction.members.contains(&held.backend.source) {
             let name = held.backend.name.clone();
             let reason =
                 "a connection of the transaction was lost, together with its changes".into();
@@ -288,7 +291,8 @@ impl Session {
         if has_ended && self.cluster.has_mixed_timeout_rules() {
             // The client cannot know whether its transaction continues, so it must not succeed.
             self.roll_back_all_branches().await;
-            self.set_scope(TransactionScope::Lost);
+            let cause = "a server ended it, and the servers differ in innodb_rollback_on_timeout";
+            self.set_scope(TransactionScope::Lost(cause));
         } else if has_ended {
             self.roll_back().await;
         }
@@ -318,9 +322,9 @@ impl Session {
         };
 
         // The transaction can commit only if all of its connections still exist.
-        if transaction.scope == TransactionScope::Lost {
+        if let TransactionScope::Lost(cause) = transaction.scope {
             self.roll_back().await;
-            let text = "rolled back: a connection of the transaction was lost";
+            let text = format!("rolled back: {cause}");
             // 1180 is ER_ERROR_DURING_COMMIT. SQLSTATE 40001 tells the client that it may retry.
             return CommitOutcome::RolledBack(ServerError::new(1180, b"40001", text));
         }
