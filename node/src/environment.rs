@@ -45,7 +45,9 @@ pub(crate) fn merge_variables(
         };
         // A variable may also contain a whole table.
         let table_default = defaults(&name).map(Value::Table);
-        let default = table_default.or_else(|| defaults(table)?.remove(key));
+        let default = table_default
+            .or_else(|| defaults(table)?.remove(key))
+            .or_else(|| key.ends_with("_ms").then_some(Value::Integer(0)));
 
         let path = table.split_terminator('.').chain([key]);
         diwan_core_environment::set_at_path(
@@ -88,6 +90,7 @@ mod tests {
             ("DIWAN__PEERS", "['a:1', 'b:1']"),
             ("DIWAN__LIMITS__STOP_MS", "5"),
             ("DIWAN__JOB__ACCESS_TOKEN", "1234"),
+            ("DIWAN__SAGA__REMEMBER_MS", "3000"),
             ("DIWAN__DATA", "2026"),
             ("DIWAN__PROBE__ALLOW", "10.0.0.0/8, ::1"),
         ];
@@ -99,6 +102,7 @@ mod tests {
         assert_eq!(settings["peers"].as_array().map(Vec::len), Some(2));
         assert_eq!(settings["limits"]["stop_ms"].as_integer(), Some(5));
         assert_eq!(settings["job"]["access_token"].as_str(), Some("1234"));
+        assert_eq!(settings["saga"]["remember_ms"].as_integer(), Some(3000));
         assert_eq!(settings["data"].as_str(), Some("2026"));
         assert_eq!(settings["probe"]["allow"][1].as_str(), Some("::1"));
 

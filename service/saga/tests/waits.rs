@@ -406,24 +406,72 @@ fn a_failed_branch_keeps_its_early_signal() {
 }
 
 #[test]
-fn a_deadline_does_not_refund_a_saga_whose_signal_a_restore_may_have_lost() {
-    let definition = serde_json::from_str(include_str!("data/safe/approval.json")).unwrap();
-    let mut harness = SagaHarness::with_definition(&definition, |_| succeeds_with(json!(true)));
-    let params = json!({"from": "a", "to": "b", "amount": 5});
-    harness.start("approval", params.clone()).unwrap();
-    harness.execute(Request::Restored(0)).unwrap();
-    harness.sagas = Sagas::restore(harness.sagas.snapshot()).unwrap();
+fn a_restored_saga_that_moves_money_leaves_its_wait_only_after_a_command() {
+    let plain: Value = serde_json::from_str(include_str!("data/safe/approval.json")).unwrap();
+    let mut forked = plain.clone();
+    forked["States"]["Debit"]["Next"] = "Fork".into();
+    forked["States"]["Fork"] = json!({"Type": "Fork", "Branches": ["Both"], "AwaitTimeout": 8_000});
+    forked["States"]["Both"] = wait_state("approve", "Join", "Join");
+    forked["States"]["Join"] = json!({"Type": "Join", "Next": "Credit"});
 
-    harness.advance_to(1_000);
-    harness.start_as("later", "approval", params).unwrap();
-    harness.advance_to(1_000 * HOUR);
-    let refunds = harness.calls.iter().filter(|call| call.contains("refund"));
-    assert_eq!(refunds.count(), 1, "only the later saga is refunded");
-    let reason = &harness.saga().exception.as_ref().unwrap().message;
-    assert!(reason.contains("send the signal again"), "{reason}");
+    for (definition, is_approved) in [(&plain, true), (&plain, false), (&forked, true)] {
+        let mut harness = SagaHarness::with_definition(definition, |_| succeeds_with(json!(true)));
+        let params = json!({"from": "a", "to": "b", "amount": 5});
+        harness.start("approval", params.clone()).unwrap();
+        harness.execute(Request::Restored(7)).unwrap();
+        harness.sagas = Sagas::restore(harness.sagas.snapshot()).unwrap();
 
-    assert_eq!(signal(&mut harness, "approve", json!(true)), Ok(Delivered));
-    assert_eq!(harness.history().0, "SU");
+        harness.advance_to(1_000);
+        harness.start_as("later", "approval", params).unwrap();
+        harness.advance_to(1_000 * HOUR);
+        let refunds = harness.calls.iter().filter(|call| call.contains("refund"));
+        assert_eq!(refunds.count(), 1, "only the later saga is refunded");
+
+        if is_approved {
+            let value = if definition == &plain {
+                json!(true)
+            } else {
+                json!({})
+            };
+            assert_eq!(signal(&mut harness, "approve", value), Ok(Kept));
+        }
+        assert_eq!(harness.history().0, "RU");
+        let reason = &harness.saga().exception.as_ref().unwrap().message;
+        assert!(reason.contains("diwan saga forward"), "{reason}");
+
+        harness.forward(json!({})).unwrap();
+        harness.advance_to(1_000 * HOUR + 1);
+        assert_eq!(
+            harness.history().0,
+            if is_approved { "SU" } else { "UN/SU" }
+        );
+    }
+}
+
+#[test]
+fn a_saga_that_has_waited_keeps_its_sub_sagas_version_and_displaces_no_other_saga() {
+    let child = |method: &str| {
+        build_definition(
+            "child",
+            json!(null),
+            json!({"A": service_task(method, json!({}))}),
+        )
+    };
+    let states = json!({
+        "A": wait_state("approve", "Sub", "Sub"),
+        "Sub": {"Type": "SubStateMachine", "StateMachineName": "child"},
+    });
+    let mut harness = started(&build_definition("parent", json!(null), states));
+    harness.define(&child("first"));
+    harness.start_as("early", "parent", json!({})).unwrap();
+    harness.define(&child("second"));
+    harness.start_as("early:0", "parent", json!({})).unwrap();
+
+    for id in ["early", "early:0"] {
+        let outcome = signal_to(&mut harness, SagaName::Id(id.into()), "approve", json!({}));
+        assert_eq!(outcome, Ok(Delivered));
+    }
+    assert_eq!(harness.calls, ["0 first []", "0 second []"]);
 }
 
 #[test]

@@ -79,14 +79,23 @@ impl Sagas {
 
         let tenant = Arc::clone(&parent_saga.tenant);
         let depth = parent_saga.depth + 1;
-        let id: Arc<str> = format!("{}:{}", parent_saga.id, parent_saga.sequence).into();
+        let mut id = format!("{}:{}", parent_saga.id, parent_saga.sequence);
         parent_saga.sequence = parent_saga.sequence.wrapping_add(1);
         let business_key = parent_saga.records[record as usize]
             .business_key
             .clone()
             .map(Into::into);
 
-        let created = match self.find_machine(&tenant, machine) {
+        // An application may have given this ID to another saga.
+        let is_used = |id: &str| {
+            self.by_id.contains_key(id) || self.remembered.by_id(id, self.shared.now_ms).is_some()
+        };
+        while self.shared.pays_once() && is_used(&id) {
+            id.push('~');
+        }
+
+        let root = self.saga(self.slots.root_of(parent));
+        let created = match root.and_then(|root| self.find_child_machine(root, machine)) {
             None => Err(Refused::NoSuchMachine(machine.into())),
             Some(_) if depth > self.shared.config.depth_max => {
                 let depth_max = self.shared.config.depth_max as usize;
@@ -97,7 +106,14 @@ impl Sagas {
                     parent: (parent, record),
                     depth,
                 };
-                self.create_saga(id, machine, tenant, business_key, origin, params.into())
+                self.create_saga(
+                    id.into(),
+                    machine,
+                    tenant,
+                    business_key,
+                    origin,
+                    params.into(),
+                )
             }),
         };
 

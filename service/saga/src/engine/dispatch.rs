@@ -93,8 +93,8 @@ impl Sagas {
                 self.remembered.set_limits(limits);
                 Command::Tick
             }
-            Request::Restored(_) => {
-                self.mark_restored();
+            Request::Restored(wall_ms) => {
+                self.mark_restored(wall_ms);
                 return Ok(Response::Reply(Reply::Done));
             }
         };
@@ -156,6 +156,9 @@ impl Sagas {
                     OperatorCommand::Forward
                 };
                 let key = target_of(self, &saga, command, &params)?;
+                if !skip && params.is_empty() && self.confirm_restored(key) {
+                    return Ok(Reply::Done);
+                }
                 self.apply_manual_operation(key, |step, child| {
                     step.resume_forward(params, skip, child)
                 })?

@@ -1,65 +1,110 @@
-//! The deadlines of the sagas that were live in a backup.
+//! The sagas that were live in a backup.
 //!
-//! Such a saga may have received its signal, and paid, after the backup was taken. Its deadline
-//! would then refund that payment, so it waits for an operator instead. A state that settles a
-//! payment needs no such care, because its deadline decides nothing.
+//! After the backup was taken, such a saga may have been approved and paid, or it may have been
+//! refunded. Its deadline would then refund that payment, and its signal would pay in addition to
+//! that refund. If it moves money, it therefore leaves a `Wait` only after an operator's command. A
+//! state that settles a payment needs no such care, because its provider decides the outcome.
+
+use serde::{Deserialize, Serialize};
 
 use super::command::SagaKey;
 use super::exception::{Code, Exception};
-use super::saga::WaitState;
+use super::saga::Saga;
 use super::sagas::Sagas;
 use super::signals::OpenWait;
 
-/// The time by which a deadline is postponed: ten years.
-const HOLD_MS: u64 = 3_650 * 86_400_000;
+const HOLD_REASON: &str = "the cluster was restored, and may have lost this saga's later steps: \
+    check its participants, send a lost signal again, and run `diwan saga forward`; if it has \
+    been refunded, run `diwan saga compensate`";
 
-const HOLD_REASON: &str = "the deadline has passed, but a signal may have been lost when the \
-    cluster was restored: send the signal again, or compensate the saga if its participants show \
-    no later step";
+/// The latest restore of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Restore {
+    /// The wall time of the restore, which identifies it.
+    wall_ms: u64,
+    /// The latest start time of the sagas that were live.
+    started_until_ms: u64,
+}
 
 impl Sagas {
     /// Records that entries of the log may have been lost.
-    pub(super) fn mark_restored(&mut self) {
+    pub(super) fn mark_restored(&mut self, wall_ms: u64) {
         if self.shared.pays_once() {
             let live = self.refs_in_slots(0..usize::MAX).into_iter().flatten();
-            self.restored_until_ms = live.map(|saga| saga.headline().started_ms).max();
+            let latest_start = live.map(|saga| saga.headline().started_ms).max();
+            self.restore = latest_start.map(|started_until_ms| Restore {
+                wall_ms,
+                started_until_ms,
+            });
         }
     }
 
-    /// Postpones the deadlines of a restored saga that moves money, if one of them is due.
-    pub(super) fn hold_if_restored(&mut self, key: SagaKey) {
-        let Some(until_ms) = self.restored_until_ms else {
-            return;
-        };
-        let root_key = self.slots.root_of(key);
-        let Some(root) = self
-            .saga(root_key)
-            .filter(|root| root.started_ms <= until_ms)
-        else {
-            return;
-        };
+    /// Returns whether a root saga may leave a `Wait` only after an operator's command.
+    pub(super) fn needs_confirmation(&self, root: &Saga, wait: &OpenWait) -> bool {
+        let is_unconfirmed = self.restore.is_some_and(|restore| {
+            root.started_ms <= restore.started_until_ms
+                && root.confirmed_restore_ms != Some(restore.wall_ms)
+        });
+        is_unconfirmed && !self.is_settling(wait) && self.can_move_money(&root.tenant, root.machine)
+    }
 
-        let now_ms = self.shared.now_ms;
-        let mut waits = self.open_waits(root);
-        waits.retain(|wait| !self.is_settling(wait));
-        let is_due = |wait: &OpenWait| wait.deadline_ms.min(root.deadline_ms) <= now_ms;
-        if !waits.iter().any(is_due) || !self.can_move_money(&root.tenant, root.machine) {
-            return;
-        }
+    fn waits_unconfirmed(&self, root: SagaKey) -> bool {
+        self.restore.is_some()
+            && self.saga(root).is_some_and(|root| {
+                let waits = self.open_waits(root);
+                waits.iter().any(|wait| self.needs_confirmation(root, wait))
+            })
+    }
 
-        let held_until_ms = now_ms + HOLD_MS;
-        for wait in waits {
-            let pending = self.saga_mut(wait.saga).map(|saga| &mut saga.pending);
-            for pending in pending.into_iter().flatten() {
-                if pending.record == wait.record {
-                    pending.waits = WaitState::Signal(held_until_ms);
-                }
-            }
-        }
-        if let Some(root) = self.saga_mut(root_key) {
-            root.deadline_ms = held_until_ms;
+    /// Lists a root saga as stuck, with the reason.
+    pub(super) fn hold(&mut self, root: SagaKey) {
+        if let Some(root) = self.saga_mut(root) {
             root.is_held = true;
             root.exception = Some(Exception::from_engine(Code::Timeout, HOLD_REASON).into());
         }
+    }
+
+    /// Returns whether the work that is due in a saga must wait for an operator's command.
+    pub(super) fn holds_due_work(&mut self, key: SagaKey) -> bool {
+        if self.restore.is_none() {
+            return false;
+        }
+
+        let now_ms = self.shared.now_ms;
+        let due_ms = self.saga(key).and_then(Saga::due_ms);
+        let root = self.slots.root_of(key);
+        let is_held = due_ms.is_some_and(|due_ms| due_ms <= now_ms) && self.waits_unconfirmed(root);
+        if is_held {
+            self.hold(root);
+        }
+        is_held
+    }
+
+    /// Lets a restored root saga take its signals and pass its deadlines. Returns false if it does
+    /// not wait for that.
+    pub(super) fn confirm_restored(&mut self, key: SagaKey) -> bool {
+        if !self.waits_unconfirmed(key) {
+            return false;
+        }
+
+        let restore_ms = self.restore.map(|restore| restore.wall_ms);
+        if let Some(root) = self.saga_mut(key) {
+            root.confirmed_restore_ms = restore_ms;
+            if std::mem::take(&mut root.is_held) {
+                root.exception = None;
+            }
+        }
+        self.deliver_kept_signals(key);
+
+        // The timers that have fired during the hold were not set again.
+        let now_ms = self.shared.now_ms;
+        let mut pending = vec![key];
+        while let Some(key) = pending.pop() {
+            self.with_step(key, |step| {
+                step.shared.arm_timer(step.saga, now_ms);
+                pending.extend(step.saga.records.iter().filter_map(|record| record.child));
+            });
+        }
+        true
     }
 }

@@ -92,7 +92,14 @@ pub struct Saga {
     /// Whether an operator has forced a compensation, which then omits the steps that have none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_compensation_forced: bool,
-    /// Whether the saga waits beyond a deadline, because a restore may have lost its signal.
+    /// The number of registered definitions when a root saga first waited, or 0. Later versions do
+    /// not apply to its sub-sagas.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) definition_count: u32,
+    /// The wall time of the restore after which an operator has let the saga continue.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) confirmed_restore_ms: Option<u64>,
+    /// Whether a signal or a deadline waits for an operator's command, because of a restore.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_held: bool,
 }

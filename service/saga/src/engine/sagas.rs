@@ -14,6 +14,7 @@ use super::config::Config;
 use super::operate;
 use super::parked::SagaRef;
 use super::remembered::Remembered;
+use super::restored::Restore;
 use super::saga::{Record, Saga};
 use super::slots::Slots;
 use super::step::{EngineContext, Step};
@@ -33,8 +34,7 @@ pub struct Sagas {
     pub(super) by_id: HashMap<Arc<str>, SagaKey, RandomState>,
     pub(super) by_business_key: BTreeMap<(Arc<str>, Arc<str>), SagaKey>,
     pub(super) remembered: Remembered,
-    /// The latest start time of the sagas that were live when the log was last restored.
-    pub(super) restored_until_ms: Option<u64>,
+    pub(super) restore: Option<Restore>,
     /// Number of saga logs in the cluster. Set only in the first log.
     pub(super) logs: Option<u32>,
 }
@@ -69,7 +69,7 @@ impl Sagas {
             by_id: HashMap::default(),
             by_business_key: BTreeMap::new(),
             remembered: Remembered::default(),
-            restored_until_ms: None,
+            restore: None,
             logs: None,
         }
     }
@@ -191,6 +191,11 @@ impl Sagas {
         let result = run(&mut step, &child);
         self.slots.put(saga);
         Some(result)
+    }
+
+    /// Returns whether any finished saga is remembered.
+    pub(crate) fn remembers_any(&self) -> bool {
+        self.remembered.status(self.shared.now_ms).count > 0
     }
 
     /// Returns the number of live sagas.

@@ -40,8 +40,8 @@ pub struct OpenWait {
     pub signal: String,
     /// Engine time at which the saga continues without the signal, in milliseconds.
     pub deadline_ms: u64,
-    pub(super) saga: SagaKey,
-    pub(super) record: u32,
+    saga: SagaKey,
+    record: u32,
     position: Position,
 }
 
@@ -165,7 +165,13 @@ impl Sagas {
         }
 
         let mut waits = self.open_waits(root).into_iter();
-        let outcome = match waits.find(|wait| wait.signal == name) {
+        let wait = waits.find(|wait| wait.signal == name);
+        let outcome = match &wait {
+            Some(wait) if self.needs_confirmation(root, wait) => {
+                check_value(self.state_at(wait.position), &value)?;
+                check_room(root)?;
+                SignalOutcome::Kept
+            }
             Some(wait) => {
                 check_value(self.state_at(wait.position), &value)?;
                 SignalOutcome::Delivered
@@ -177,13 +183,10 @@ impl Sagas {
         };
 
         let root = self.saga_mut(key).ok_or_else(missing)?;
-        if outcome == SignalOutcome::Delivered && std::mem::take(&mut root.is_held) {
-            root.exception = None;
-        }
         let mailbox = root.mailbox.get_or_insert_default();
         mailbox.accepted.push(hash);
         mailbox.kept.push((name, value));
-        if outcome == SignalOutcome::Delivered {
+        if wait.is_some() {
             self.deliver_kept_signals(key);
         }
         Ok(outcome)
@@ -200,12 +203,12 @@ impl Sagas {
             let wait = self.state_at(*position).wait();
             wait.is_some_and(|wait| wait.signal == name)
         };
-        let mut waits = self.reachable_waits(&root.tenant, self.next_positions(root));
+        let mut waits = self.reachable_waits(root, self.next_positions(root));
         waits.retain(has_name);
 
         let Some(&(machine, state)) = waits.first() else {
             let start = (root.machine, self.definition_of(root).start);
-            let all = self.reachable_waits(&root.tenant, vec![start]);
+            let all = self.reachable_waits(root, vec![start]);
             if !all.iter().any(has_name) {
                 let waits = all.iter().filter_map(|wait| self.state_at(*wait).wait());
                 let known = BTreeSet::from_iter(waits.map(|wait| wait.signal.to_owned()));
@@ -228,17 +231,12 @@ impl Sagas {
         let after_wait = after_wait.map(|next| (machine, next)).collect();
         let can_take_another = waits.len() > 1
             || machine != root.machine
-            || self
-                .reachable_waits(&root.tenant, after_wait)
-                .iter()
-                .any(has_name);
+            || self.reachable_waits(root, after_wait).iter().any(has_name);
         if !can_take_another && root.kept_signals().any(|kept| kept == name) {
             let reason = "the saga already has this signal with another value";
             return Err(late(name.to_owned(), reason));
         }
-        if root.kept_signals().count() >= KEPT_SIGNALS_MAX {
-            return Err(SignalError::TooMany(KEPT_SIGNALS_MAX));
-        }
+        check_room(root)?;
 
         let mut states = waits.iter().map(|wait| self.state_at(*wait));
         states.try_for_each(|state| check_value(state, value))
@@ -286,7 +284,7 @@ impl Sagas {
     }
 
     /// Returns the `Wait` states among and after `pending`, including those of sub-sagas.
-    fn reachable_waits(&self, tenant: &str, mut pending: Vec<Position>) -> Vec<Position> {
+    fn reachable_waits(&self, root: &Saga, mut pending: Vec<Position>) -> Vec<Position> {
         let mut reached = BTreeSet::new();
         while let Some((machine, id)) = pending.pop() {
             if !reached.insert((machine, id)) {
@@ -296,7 +294,7 @@ impl Sagas {
             let state = self.state_at((machine, id));
             pending.extend(successors(state).into_iter().map(|next| (machine, next)));
             if let Some(Work::SubMachine(name)) = state.task().map(|task| &task.work)
-                && let Some(child) = self.find_machine(tenant, name)
+                && let Some(child) = self.find_child_machine(root, name)
             {
                 pending.push((child, self.machines[child.0 as usize].machine.start));
             }
@@ -320,8 +318,12 @@ impl Sagas {
     /// Handles a saga that has entered a `Wait` state.
     pub(super) fn handle_waiting_saga(&mut self, key: SagaKey) {
         let key = self.slots.root_of(key);
-        // A recovery that reaches a `Wait` has succeeded, so the saga is no longer stuck.
+        let definition_count = self.machines.len() as u32;
         self.with_step(key, |step| {
+            if step.saga.definition_count == 0 {
+                step.saga.definition_count = definition_count;
+            }
+            // A recovery that reaches a `Wait` has succeeded, so the saga is no longer stuck.
             if step.saga.is_running {
                 step.cancel_recovery();
             }
@@ -330,25 +332,30 @@ impl Sagas {
     }
 
     /// Passes the kept signals of a root saga to the states that wait for them.
-    fn deliver_kept_signals(&mut self, key: SagaKey) {
-        loop {
-            let waits = self.saga(key).map(|root| self.open_waits(root));
-            let waits = waits.unwrap_or_default();
-            let Some(root) = self.saga_mut(key) else {
-                return;
-            };
-
-            let delivery = root.mailbox.as_mut().and_then(|mailbox| {
-                let mut kept = mailbox.kept.iter().enumerate();
-                let (index, wait) = kept.find_map(|(index, (name, _))| {
-                    Some((index, waits.iter().find(|wait| wait.signal == *name)?))
-                })?;
-                Some((wait, mailbox.kept.remove(index).1))
+    pub(super) fn deliver_kept_signals(&mut self, key: SagaKey) {
+        while let Some(root) = self.saga(key) {
+            let waits = self.open_waits(root);
+            let mut deliveries = root.kept_signals().enumerate().filter_map(|(index, name)| {
+                let wait = waits.iter().find(|wait| wait.signal == name)?;
+                Some((index, wait, self.needs_confirmation(root, wait)))
             });
-            let Some((wait, value)) = delivery else {
+
+            let mut has_held_signal = false;
+            let delivery = deliveries.find(|(.., is_held)| {
+                has_held_signal |= is_held;
+                !is_held
+            });
+            drop(deliveries);
+            if has_held_signal {
+                self.hold(key);
+            }
+
+            let mailbox = self.saga_mut(key).and_then(|root| root.mailbox.as_mut());
+            let (Some((index, wait, _)), Some(mailbox)) = (delivery, mailbox) else {
                 let last_deadline_ms = waits.iter().map(|wait| wait.deadline_ms).max();
                 return self.restart_default_timeout(key, last_deadline_ms);
             };
+            let (_, value) = mailbox.kept.remove(index);
             self.with_step(wait.saga, |step| step.receive_signal(wait.record, value));
         }
     }
@@ -365,6 +372,13 @@ impl Sagas {
             }
         });
     }
+}
+
+fn check_room(root: &Saga) -> Result<(), SignalError> {
+    if root.kept_signals().count() >= KEPT_SIGNALS_MAX {
+        return Err(SignalError::TooMany(KEPT_SIGNALS_MAX));
+    }
+    Ok(())
 }
 
 fn late(name: String, reason: &str) -> SignalError {

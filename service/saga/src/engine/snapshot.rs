@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::command::{MachineId, SagaKey};
 use super::config::Config;
 use super::remembered::{Remembered, Table};
+use super::restored::Restore;
 use super::saga::Saga;
 use super::sagas::Sagas;
 use super::slots::{Slot, Slots, View};
@@ -34,7 +35,7 @@ pub struct Snapshot<S = Vec<Slot>> {
     #[serde(default, skip_serializing_if = "is_unused")]
     remembered: Table,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    restored_until_ms: Option<u64>,
+    restore: Option<Restore>,
 }
 
 /// Size up to which the JSON of a snapshot is read into memory. Parsing from a reader needs less
@@ -141,7 +142,7 @@ impl Sagas {
             logs: self.logs,
             version: self.shared.version,
             remembered: self.remembered.table().clone(),
-            restored_until_ms: self.restored_until_ms,
+            restore: self.restore,
         }
     }
 
@@ -191,7 +192,7 @@ impl Sagas {
         sagas.shared.now_ms = snapshot.now_ms;
         sagas.shared.wall_offset_ms = snapshot.wall_offset_ms;
         sagas.shared.version = snapshot.version;
-        sagas.restored_until_ms = snapshot.restored_until_ms;
+        sagas.restore = snapshot.restore;
         sagas.remembered = Remembered::restore(snapshot.remembered)
             .ok_or(RestoreError::Broken("the remembered sagas are incomplete"))?;
 

@@ -75,6 +75,18 @@ impl Sagas {
         self.latest.get(tenant)?.get(name).copied()
     }
 
+    /// Returns the definition of a sub-saga. A root saga that has waited keeps the versions of that
+    /// time, because it may continue after any number of deployments.
+    pub(super) fn find_child_machine(&self, root: &Saga, name: &str) -> Option<MachineId> {
+        let is_wanted = |defined: &RegisteredDefinition| {
+            defined.tenant == root.tenant && *defined.machine.name == *name
+        };
+        let earlier = self.machines.get(..root.definition_count as usize);
+        let kept = earlier.and_then(|earlier| earlier.iter().rposition(is_wanted));
+        kept.map(|index| MachineId(index as u32))
+            .or_else(|| self.find_machine(&root.tenant, name))
+    }
+
     /// Starts a root saga. `plain_params` replace `params` if the definition asks for plain data.
     pub(super) fn start_saga(
         &mut self,
@@ -258,6 +270,8 @@ impl Sagas {
             mailbox: None,
             is_forgotten: false,
             is_compensation_forced: false,
+            definition_count: 0,
+            confirmed_restore_ms: None,
             is_held: false,
         };
 

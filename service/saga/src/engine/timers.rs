@@ -116,7 +116,7 @@ impl EngineContext {
 
 impl Saga {
     /// Returns the earliest time at which the saga has something due.
-    fn due_ms(&self) -> Option<u64> {
+    pub(super) fn due_ms(&self) -> Option<u64> {
         let pending = self
             .pending
             .iter()
@@ -153,12 +153,16 @@ impl Sagas {
     /// Handles everything that is due for a saga and sets its next timer.
     fn handle_due_work(&mut self, key: SagaKey) {
         let now_ms = self.shared.now_ms;
-        self.hold_if_restored(key);
+        let is_held = self.holds_due_work(key);
         let Some(saga) = self.saga_mut(key) else {
             return;
         };
 
         saga.armed_ms = None;
+        if is_held {
+            return;
+        }
+
         // Each step below may stop the saga or one of its children, so the work that it queues is
         // processed before the next. First, the calls and waits that are due.
         let due_calls: Vec<u32> = saga

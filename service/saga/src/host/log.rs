@@ -177,6 +177,11 @@ const SNAPSHOT_CHUNK: usize = 128;
 /// The number of slots that a scan visits while it holds the state lock.
 const SCAN_CHUNK: usize = 2_048;
 const SCAN_PAUSE: Duration = Duration::from_micros(50);
+/// Maximum interval between entries while a saga has a timer, in milliseconds.
+const TIMER_TICK_MS: u64 = 5_000;
+/// Maximum interval between entries while finished sagas are remembered, in milliseconds.
+const EXPIRY_TICK_MS: u64 = 60_000;
+
 /// Number of slots per chunk when a new leader scans for outstanding calls.
 const RESEND_CHUNK: usize = 1_000;
 
@@ -322,7 +327,14 @@ impl Service for Sagas {
     }
 
     fn due(&self) -> Option<LogTime> {
-        self.due_ms().map(|due_ms| LogTime(due_ms * 1_000))
+        // A new leader continues the log's time from its last entry, so an idle log needs ticks.
+        let now_ms = self.now_ms();
+        let timer_ms = self.due_ms().map(|due_ms| match self.version() {
+            REQUESTS_SINCE.. => due_ms.min(now_ms + TIMER_TICK_MS),
+            _ => due_ms,
+        });
+        let expiry_ms = self.remembers_any().then_some(now_ms + EXPIRY_TICK_MS);
+        timer_ms.or(expiry_ms).map(|due_ms| LogTime(due_ms * 1_000))
     }
 
     fn tick() -> Request {

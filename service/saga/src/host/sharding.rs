@@ -79,12 +79,16 @@ impl Hosts {
         if let Some(host) = self.iter().find(|host| host.holds_saga(id)) {
             return Ok(host);
         }
+
+        let mut archived = Vec::new();
         for host in &*self.hosts {
-            if host.read_archived_saga(id).await?.is_some() {
-                return Ok(host);
-            }
+            let ended = host.read_archived_saga(id).await?;
+            archived.extend(ended.map(|ended| (ended.saga.started_ms, host)));
         }
-        Ok(self.host_for_key(id))
+        let latest = archived
+            .into_iter()
+            .max_by_key(|(started_ms, _)| *started_ms);
+        Ok(latest.map_or_else(|| self.host_for_key(id), |(_, host)| host))
     }
 
     /// Returns a saga that is live or in one of this node's archives.
@@ -96,12 +100,15 @@ impl Hosts {
         if let Some(view) = self.iter().find_map(|host| host.get(id)) {
             return Ok(Some(view));
         }
+
+        // An ID that was used again can be in several archives.
+        let mut archived = Vec::new();
         for host in &*self.hosts {
-            if let Some(view) = host.find(id).await? {
-                return Ok(Some(view));
-            }
+            archived.extend(host.find(id).await?);
         }
-        Ok(None)
+        Ok(archived
+            .into_iter()
+            .max_by_key(|view| view.summary.started_ms))
     }
 
     /// Returns the diagram of a saga's definition. See [`crate::draw::json`].
