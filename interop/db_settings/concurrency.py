@@ -2,7 +2,6 @@
 
 from concurrent.futures import FIRST_COMPLETED, wait
 
-import pymysql
 from db_operations.bank import TOTAL, Bank
 from testkit import eventually, eventually_equal, http_request
 
@@ -111,21 +110,11 @@ def lock_then_insert(trial: Trial) -> None:
 
 
 def skip_locked(trial: Trial) -> None:
-    """A poll that would lock its limit in every shard is rejected. Claims of single keys return the same tasks as on one database."""
-    try:
-        rows = trial.session()("SELECT id FROM item WHERE id >= 0 ORDER BY id LIMIT 5 FOR UPDATE SKIP LOCKED")
-        trial.expect("a poll with LIMIT", rows, "error 1235")
-    except pymysql.Error as error:
-        trial.expect("the error of a poll with LIMIT", error.args[0], 1235)
-
-    def claim(session: Session) -> Rows:
-        tasks: Rows = []
-        for key, in session("BEGIN", "SELECT id FROM item WHERE id >= 0 ORDER BY id LIMIT 15"):
-            if len(tasks) < 5:
-                tasks += session(f"SELECT id FROM item WHERE id = {key} FOR UPDATE SKIP LOCKED")
-        return tasks
-
-    taken = [[claim(connect()) for _ in range(3)] for connect in (trial.plain_session, trial.session)]
+    """Workers that poll a queue get the same tasks as on one database."""
+    poll = "SELECT id FROM item WHERE id >= 0 ORDER BY id LIMIT 5 FOR UPDATE SKIP LOCKED"
+    taken = []
+    for connect in (trial.plain_session, trial.session):
+        taken.append([connect()("BEGIN", poll) for _ in range(3)])
     trial.expect("the tasks of three workers", taken[1], taken[0])
 
 

@@ -4,6 +4,7 @@
 
 mod backends;
 mod bad_input;
+mod claims;
 mod differential;
 mod failover;
 mod joins;

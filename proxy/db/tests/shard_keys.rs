@@ -170,14 +170,12 @@ fn writes_may_repeat_their_keys_but_not_move_or_lock_other_rows() {
         "UPDATE item SET id = CASE id WHEN 1 THEN 1 WHEN 2 THEN 7 END WHERE id IN (1, 2)",
         "UPDATE item SET n = 9, id = CASE n WHEN 9 THEN 8 ELSE id END WHERE id = 1",
         "UPDATE item SET id = CASE WHEN RAND() < 2 THEN id ELSE 8 END WHERE id = 1",
-        "SELECT id FROM item ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED",
         "CREATE PROCEDURE change_table() BEGIN PREPARE s FROM @text; EXECUTE s; END",
         "SHOW STORAGE UNITS",
         "DROP SHARDING TABLE RULE item",
     ] {
         assert_eq!(sharded.query_error(sql), 1235, "{sql}");
     }
-    sharded.query_ok("SELECT id FROM item WHERE id IN (1, 2) FOR UPDATE SKIP LOCKED");
 }
 
 #[test]

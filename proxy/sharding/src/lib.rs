@@ -46,8 +46,8 @@ pub use merge::{Column, Format, Merger, RowMerge, Step, write_row};
 pub use placement::{PlacementCheck, Requirement};
 pub use plan::*;
 pub use planner::{
-    ConnectionState, Federation, Fragment, FragmentRows, JoinKeys, Keys, LimitedWrite, Planner,
-    Qualifier, Subquery, Worker, WriteStep, is_invalid_date, json_expression,
+    Claim, ConnectionState, Federation, Fragment, FragmentRows, JoinKeys, Keys, LimitedWrite,
+    Planner, Qualifier, Subquery, Worker, WriteStep, is_invalid_date, json_expression,
 };
 pub use privileges::Denial;
 pub use protection::{Backfill, ExemptUser, Protected, ResultRules, ValueError, ValueRule};

@@ -41,6 +41,9 @@ pub struct Context {
     pub select_limit: Option<u64>,
     /// Whether a query supplies values to a write, so that it must read current rows and lock them.
     pub locks_reads: bool,
+    /// Whether each shard may lock as many rows as LIMIT allows, although the query skips locked
+    /// rows.
+    pub locks_as_written: bool,
     /// Value of FOUND_ROWS(), or `None` if it is unknown.
     pub found_rows: Option<u64>,
     /// Value of ROW_COUNT().

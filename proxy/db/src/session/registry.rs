@@ -71,6 +71,13 @@ impl SessionHandle {
         }
     }
 
+    /// Registers connections again, which a cancellation may have reached in the meantime.
+    pub(crate) fn restore_backends(&self, backends: Vec<(usize, u32)>) {
+        let mut activity = self.activity();
+        activity.backends = backends;
+        activity.is_interrupted |= activity.is_cancelled;
+    }
+
     pub(crate) fn user(&self) -> String {
         let user = self.user.lock();
         user.clone()

@@ -91,7 +91,7 @@ impl Server {
         let script = format!(
             "{program} --datadir={directory}/data --tmpdir={directory} --user={} --bind-address=127.0.0.1 --port={} --socket={directory}/socket \
              --pid-file={directory}/pid --innodb-buffer-pool-size=32M --max-allowed-packet=16M --innodb-lock-wait-timeout=30 --max-connections=300 {} \
-             >{directory}/log 2>&1 </dev/null & server=$!; read -r word; kill -9 $server; [ \"$word\" = keep ] || rm -rf {directory}",
+             >{directory}/log 2>&1 </dev/null & server=$!; read -r word; kill -9 $server; wait $server 2>/dev/null; [ \"$word\" = keep ] || rm -rf {directory}",
             user.trim(),
             self.port,
             self.options

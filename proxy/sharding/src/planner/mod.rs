@@ -44,7 +44,7 @@ use cache::StatementCache;
 pub use connection_state::ConnectionState;
 use effects::SessionEffects;
 pub use federation::{
-    Federation, Fragment, FragmentRows, JoinKeys, LimitedWrite, Subquery, WriteStep,
+    Claim, Federation, Fragment, FragmentRows, JoinKeys, LimitedWrite, Subquery, WriteStep,
     is_invalid_date, json_expression,
 };
 pub use keys::{Keys, Worker};

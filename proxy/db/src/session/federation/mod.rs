@@ -5,6 +5,7 @@
 //! temporary tables are on a separate connection, which is closed unless the query succeeds. The
 //! server then drops them, as it does if the proxy is killed.
 
+mod claims;
 mod clock;
 mod explain;
 mod fragments;
@@ -113,6 +114,11 @@ impl Session {
             sql: sql.to_vec(),
             parameters: parameters.unwrap_or_default().to_vec(),
         };
+
+        let planner = &self.database.planner;
+        if let Some(claim) = planner.claim(sql, &statement.values(), &self.context)? {
+            return Box::pin(self.claim_rows(&statement, &claim, format)).await;
+        }
 
         let had_fixed_time = self.variables.has_fixed_time();
         let outcome = match self.write_step(&statement)? {

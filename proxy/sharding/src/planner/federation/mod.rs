@@ -13,8 +13,10 @@
 //!   conditions, so a fragment may contain more rows than are needed.
 //! - `derived.rs` first moves conditions and limits into derived tables, and `pages.rs` applies a
 //!   LIMIT to the first table of a join.
+//! - `claims.rs` lets a query with `SKIP LOCKED` lock only the rows that it returns.
 //! - A write never runs on copies. `writes.rs` plans the reads after which the shards can run it.
 
+mod claims;
 mod columns;
 mod counts;
 mod derived;
@@ -32,6 +34,7 @@ use crate::rewrite::{Edit, EditPart, Rewriter, RewrittenStatement};
 use crate::schema::FunctionEffect;
 use crate::syntax::{Query, Span, Statement};
 use crate::{Argument, CatalogRead, Context, FoundRows, Part, Rejection, Value};
+pub use claims::Claim;
 pub use json::json_expression;
 pub use subquery::{Subquery, is_invalid_date};
 pub use writes::{LimitedWrite, WriteStep};

@@ -101,15 +101,10 @@ pub(super) fn plan_merge<'s>(
         );
     }
 
-    let lexed = request.lexed;
-    let skips_locked = query.locks
-        && (query.limit_position..query.span.to)
-            .any(|index| lexed.token_is(index, "LOCKED") && lexed.follows(index, &["SKIP"]));
-    if skips_locked && query.limit.is_some() {
+    if query.locks && request.claim(query).is_some() {
         return reject(
-            "SKIP LOCKED with LIMIT would lock that many rows in every shard, and leave none for other clients",
-            "Add a condition on the shard key. Or select candidate keys without locks, and claim each \
-             with WHERE key = .. FOR UPDATE SKIP LOCKED",
+            "SKIP LOCKED with LIMIT across shards needs several steps",
+            "Add a condition on the shard key",
         );
     }
 
