@@ -6,7 +6,8 @@ use std::rc::Rc;
 use diwan_service_saga::check::{Rule, Severity, Source, advice, check};
 use diwan_service_saga::engine::SignalOutcome::{Delivered, Kept, Repeated};
 use diwan_service_saga::engine::{
-    Command, Config, Request, RequestError, Response, SagaName, Sagas, SignalError, SignalOutcome,
+    Command, Config, Kind, Request, RequestError, Response, SagaName, Sagas, SignalError,
+    SignalOutcome,
 };
 use diwan_service_saga::failure::Superclasses;
 use diwan_service_saga::lang::load;
@@ -446,6 +447,55 @@ fn a_restored_saga_that_moves_money_leaves_its_wait_only_after_a_command() {
             if is_approved { "SU" } else { "UN/SU" }
         );
     }
+}
+
+#[test]
+fn a_restored_saga_that_moves_money_repeats_its_call_only_after_a_command() {
+    let is_slow = Rc::new(std::cell::Cell::new(true));
+    let was_slow = is_slow.clone();
+    let mut harness = SagaHarness::with_definition(&payout(), move |_| {
+        succeeds_with(json!({})).filter(|_| !was_slow.get())
+    });
+    harness.start("payout", json!({"order": "o"})).unwrap();
+    harness.execute(Request::Restored(7)).unwrap();
+
+    is_slow.set(false);
+    harness.advance_to(1_000 * HOUR);
+    harness.assert_history("UN", &["Debit UN"]);
+
+    harness.forward(json!({})).unwrap();
+    harness.advance_to(1_000 * HOUR + 1_000);
+    assert_eq!(
+        signal(&mut harness, "result", json!({"state": "PAID"})),
+        Ok(Delivered)
+    );
+    assert_eq!(harness.history().0, "SU");
+}
+
+#[test]
+fn a_rejected_repetition_of_a_payment_does_not_refund_it() {
+    let mut definition = payout();
+    definition["States"]["Pay"]["Retry"] = json!([{"IntervalSeconds": 1, "MaxAttempts": 1}]);
+    let attempts = std::cell::Cell::new(0);
+    let mut harness = SagaHarness::with_definition(&definition, move |call| {
+        if &*call.service.state != "Pay" {
+            succeeds_with(json!({}))
+        } else if attempts.replace(1) == 0 {
+            network_failure(Kind::ReadTimeout)
+        } else {
+            fails_with("org.springframework.web.client.HttpClientErrorException")
+        }
+    });
+    harness.start("payout", json!({"order": "o"})).unwrap();
+
+    harness.advance_to(HOUR);
+    assert_eq!(
+        signal(&mut harness, "result", json!({"state": "PAID"})),
+        Ok(Kept)
+    );
+    harness.advance_to(2 * HOUR);
+    let (status, history) = harness.history();
+    assert_eq!(status, "SU", "{history:?}");
 }
 
 #[test]

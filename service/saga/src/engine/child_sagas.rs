@@ -48,7 +48,7 @@ impl Sagas {
     }
 
     /// Stops a running saga without waiting for its calls, so that their outcome is unknown.
-    fn abandon_saga(&mut self, key: SagaKey) {
+    pub(super) fn abandon_saga(&mut self, key: SagaKey) {
         self.with_step(key, |step| {
             if step.saga.is_running {
                 step.abandon_calls();

@@ -184,6 +184,7 @@ impl Sagas {
                 return Err(Refused::Running(step.saga.id.to_string()));
             }
             step.saga.is_forgotten |= step.shared.pays_once() && !step.saga.is_finished();
+            step.saga.is_held = false;
             step.cancel_recovery();
             Ok(())
         });

@@ -137,7 +137,12 @@ impl Step<'_> {
         saga.is_running = true;
         saga.thrown = false;
         saga.is_forgotten = false;
-        saga.is_held = false;
+        // The time of a hold must not make the saga time out, and compensate, immediately.
+        if std::mem::take(&mut saga.is_held) {
+            let default_ms = self.shared.config.transaction_timeout_ms;
+            let timeout_ms = self.machine.timeout_ms().unwrap_or(default_ms);
+            saga.deadline_ms = self.shared.now_ms.saturating_add(timeout_ms);
+        }
         saga.is_compensation_forced &= operation == Operation::Compensate;
         saga.ended_ms = None;
         saga.leaves_ms = None;

@@ -1,21 +1,21 @@
 //! The sagas that were live in a backup.
 //!
-//! After the backup was taken, such a saga may have been approved and paid, or it may have been
-//! refunded. Its deadline would then refund that payment, and its signal would pay in addition to
-//! that refund. If it moves money, it therefore leaves a `Wait` only after an operator's command. A
-//! state that settles a payment needs no such care, because its provider decides the outcome.
+//! After the backup was taken, such a saga may have paid or refunded. It can take the other path
+//! now, because a call, a signal or a deadline may have another outcome. If it moves money, it
+//! therefore continues only after an operator's command. One that is compensating has already
+//! chosen its path, and that of a pending payment is chosen by the provider.
 
 use serde::{Deserialize, Serialize};
 
 use super::command::SagaKey;
 use super::exception::{Code, Exception};
+use super::parked::SagaRef;
 use super::saga::Saga;
 use super::sagas::Sagas;
 use super::signals::OpenWait;
 
 const HOLD_REASON: &str = "the cluster was restored, and may have lost this saga's later steps: \
-    check its participants, send a lost signal again, and run `diwan saga forward`; if it has \
-    been refunded, run `diwan saga compensate`";
+    check its participants, and then run `diwan saga forward`, `compensate` or `forget`";
 
 /// The latest restore of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,14 +29,43 @@ pub(super) struct Restore {
 impl Sagas {
     /// Records that entries of the log may have been lost.
     pub(super) fn mark_restored(&mut self, wall_ms: u64) {
-        if self.shared.pays_once() {
-            let live = self.refs_in_slots(0..usize::MAX).into_iter().flatten();
-            let latest_start = live.map(|saga| saga.headline().started_ms).max();
-            self.restore = latest_start.map(|started_until_ms| Restore {
-                wall_ms,
-                started_until_ms,
-            });
+        if !self.shared.pays_once() {
+            return;
         }
+
+        let live = || self.refs_in_slots(0..usize::MAX).into_iter().flatten();
+        let latest_start = live().map(|saga| saga.headline().started_ms).max();
+        let is_undecided = |saga: &&Saga| {
+            saga.parent.is_none()
+                && saga.compensation.is_none()
+                && (saga.is_running || saga.recovery.is_some())
+                && self.can_move_money(&saga.tenant, saga.machine)
+                && self.open_waits(saga).is_empty()
+                && !self.has_pending_payment(saga)
+        };
+        let undecided = live().filter_map(SagaRef::active).filter(is_undecided);
+        let keys: Vec<SagaKey> = undecided.map(|saga| saga.key).collect();
+
+        self.restore = latest_start.map(|started_until_ms| Restore {
+            wall_ms,
+            started_until_ms,
+        });
+        // A saga that waits is held only when its signal or its deadline arrives.
+        for key in keys {
+            self.abandon_saga(key);
+            self.with_step(key, |step| {
+                step.cancel_recovery();
+                step.saga.confirmed_restore_ms = Some(wall_ms);
+            });
+            self.hold(key);
+        }
+    }
+
+    /// Returns whether a saga is querying the result of a payment that its provider has accepted.
+    fn has_pending_payment(&self, saga: &Saga) -> bool {
+        let settlements = &self.machines[saga.machine.0 as usize].settlements;
+        let last = saga.records.last();
+        last.is_some_and(|record| settlements.settled_by(record.state).is_some())
     }
 
     /// Returns whether a root saga may leave a `Wait` only after an operator's command.
@@ -73,7 +102,11 @@ impl Sagas {
         let now_ms = self.shared.now_ms;
         let due_ms = self.saga(key).and_then(Saga::due_ms);
         let root = self.slots.root_of(key);
-        let is_held = due_ms.is_some_and(|due_ms| due_ms <= now_ms) && self.waits_unconfirmed(root);
+        let is_stopped = self
+            .saga(root)
+            .is_some_and(|root| root.is_held && !root.is_running);
+        let is_held = is_stopped
+            || due_ms.is_some_and(|due_ms| due_ms <= now_ms) && self.waits_unconfirmed(root);
         if is_held {
             self.hold(root);
         }

@@ -99,7 +99,7 @@ pub struct Saga {
     /// The wall time of the restore after which an operator has let the saga continue.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) confirmed_restore_ms: Option<u64>,
-    /// Whether a signal or a deadline waits for an operator's command, because of a restore.
+    /// Whether the saga waits for an operator's command, because of a restore.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_held: bool,
 }

@@ -11,7 +11,7 @@ use super::status::Status;
 use super::step::{Flow, Step};
 use super::task::evaluate_outputs;
 use crate::expr::{EvalError, Root, Sequence, Vars};
-use crate::lang::{Catch, StateId, StatusWhen, Task, Work};
+use crate::lang::{Catch, Money, StateId, StatusWhen, Task, Work};
 
 /// Result of a task.
 #[derive(Debug, Default)]
@@ -71,6 +71,11 @@ impl Step<'_> {
 
         let record = &mut self.saga.records[number as usize];
         record.status = status;
+        // A provider may reject a credit only because an earlier attempt has paid it.
+        record.is_doubtful |= is_doubtful
+            && status == Status::Failed
+            && machine.state(id).money == Some(Money::Credit)
+            && self.shared.pays_once();
         record.ended_ms = Some(self.shared.date_ms());
         record.exception = exception.clone();
         record.output = result.output;

@@ -152,7 +152,7 @@ impl Sagas {
             Recipient::Finished(entry) if entry.has_signal(hash) => {
                 return Ok(SignalOutcome::Repeated);
             }
-            Recipient::Finished(_) => return Err(late(name, "the saga has finished")),
+            Recipient::Finished(_) => return Err(late_error(name, "the saga has finished")),
         };
 
         // This unparks the saga.
@@ -224,17 +224,17 @@ impl Sagas {
                 Some(_) => "the saga is being compensated",
                 None => "the saga has passed the state that waits for it",
             };
-            return Err(late(name.to_owned(), reason));
+            return Err(late_error(name.to_owned(), reason));
         };
 
-        let after_wait = successors(self.state_at((machine, state))).into_iter();
-        let after_wait = after_wait.map(|next| (machine, next)).collect();
+        let next_states = successors(self.state_at((machine, state))).into_iter();
+        let after_wait = next_states.map(|next| (machine, next)).collect();
         let can_take_another = waits.len() > 1
             || machine != root.machine
             || self.reachable_waits(root, after_wait).iter().any(has_name);
         if !can_take_another && root.kept_signals().any(|kept| kept == name) {
             let reason = "the saga already has this signal with another value";
-            return Err(late(name.to_owned(), reason));
+            return Err(late_error(name.to_owned(), reason));
         }
         check_room(root)?;
 
@@ -381,7 +381,7 @@ fn check_room(root: &Saga) -> Result<(), SignalError> {
     Ok(())
 }
 
-fn late(name: String, reason: &str) -> SignalError {
+fn late_error(name: String, reason: &str) -> SignalError {
     let reason = reason.to_owned();
     SignalError::Late { name, reason }
 }

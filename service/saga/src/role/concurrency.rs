@@ -6,11 +6,14 @@ use std::time::Duration;
 use diwan_app_rpc::{ErrorKind, RpcError};
 use diwan_core_timer::Backoff;
 use parking_lot::{Mutex, MutexGuard};
+use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// Initial and maximum limit. A Diwan RPC server accepts this many concurrent calls per connection.
 const PERMITS_MAX: usize = 10_000;
+/// Ratio of the open file limit to the concurrent calls to one HTTP service.
+const FILES_PER_HTTP_CALL: u64 = 16;
 /// Initial and maximum backoff after a "busy" response. The delay doubles with each retry.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 /// Number of responses after which the limit grows by one. A "busy" response lowers it by a
@@ -20,6 +23,7 @@ const RESPONSES_PER_INCREASE: usize = 8;
 /// Adaptive concurrency limit for one service.
 pub(crate) struct ConcurrencyLimit {
     free: Semaphore,
+    permits_max: usize,
     state: Mutex<LimitState>,
 }
 
@@ -37,21 +41,34 @@ struct LimitState {
 
 impl Default for ConcurrencyLimit {
     fn default() -> Self {
+        Self::new(PERMITS_MAX)
+    }
+}
+
+impl ConcurrencyLimit {
+    /// Returns the limit for a service that needs a connection for each call. If that service
+    /// hangs, the node's storage must still be able to open files.
+    pub(crate) fn for_http() -> Self {
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let share = usize::try_from(files / FILES_PER_HTTP_CALL).unwrap_or(usize::MAX);
+        Self::new(share.clamp(1, PERMITS_MAX))
+    }
+
+    fn new(permits_max: usize) -> Self {
         let state = LimitState {
-            permits: PERMITS_MAX,
+            permits: permits_max,
             busy_count: 0,
             excess_permits: 0,
             responses: 0,
             decrease_count: 0,
         };
         Self {
-            free: Semaphore::new(PERMITS_MAX),
+            free: Semaphore::new(permits_max),
+            permits_max,
             state: Mutex::new(state),
         }
     }
-}
 
-impl ConcurrencyLimit {
     /// Makes a call once a permit is available, and retries while the service is busy. Returns
     /// `None` if no permit became available before `deadline`.
     pub(crate) async fn call<T, E, F>(
@@ -110,7 +127,9 @@ impl ConcurrencyLimit {
     fn increase_limit(&self) {
         let mut state = self.lock_state();
         state.responses += 1;
-        if state.responses.is_multiple_of(RESPONSES_PER_INCREASE) && state.permits < PERMITS_MAX {
+        if state.responses.is_multiple_of(RESPONSES_PER_INCREASE)
+            && state.permits < self.permits_max
+        {
             match state.excess_permits {
                 0 => {
                     state.permits += 1;

@@ -170,10 +170,14 @@ impl Participants {
             return Ok(cached.clone());
         }
 
+        let service = self.locator.locate(name)?;
         let participant = Arc::new(Participant {
-            service: self.locator.locate(name)?,
+            limit: match service.http_prefix {
+                Some(_) => ConcurrencyLimit::for_http(),
+                None => ConcurrencyLimit::default(),
+            },
+            service,
             signatures: SignatureCache::default(),
-            limit: ConcurrencyLimit::default(),
         });
         services.insert(name.to_owned(), participant.clone());
         Ok(participant)
