@@ -32,8 +32,7 @@ mod table_reader;
 mod xa;
 
 pub use backend::PoolCounts;
-pub use cluster::row_check::{RowReport, check_rows};
-pub use cluster::{Finding, StartError, StartOptions, survey_servers};
+pub use cluster::{Finding, RowReport, StartError, StartOptions, check_rows, survey_servers};
 pub use config::{
     DataSource, Diagnostic, FederationBudget, Group, InTransaction, LoadBalancer, LogicalDatabase,
     ServerKey, Settings, Severity, TransactionKind, User, load_settings,

@@ -1,7 +1,9 @@
 //! Tests of workers that poll a sharded queue with `SKIP LOCKED`.
 
+use diwan_testkit::eventually;
+
 use crate::sessions::integer_parameter;
-use crate::support::RunningProxy;
+use crate::support::{RunningProxy, shared_servers};
 
 #[test]
 #[ignore = "needs a database server"]
@@ -42,4 +44,28 @@ fn workers_lock_only_the_tasks_that_they_get() {
         producer.query_ok("UPDATE item SET done = 7 WHERE id = 298 AND name = 'é298'");
         assert_eq!(workers[3].query_ok(&poll("2")).rows, [["298"], ["99"]]);
     }
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_poll_does_not_wait_for_ddl_that_waits_for_it() {
+    let running = RunningProxy::start("claims_ddl");
+    let mut worker = running.client();
+    worker.query_ok("CREATE TABLE item (id INT PRIMARY KEY)");
+    worker.query_ok("INSERT INTO item VALUES (0), (1), (2)");
+    worker.query_ok("BEGIN");
+    worker.query_ok("SELECT * FROM item WHERE id = 0 FOR UPDATE");
+
+    let mut server = shared_servers()[0].client("claims_ddl");
+    let migration = std::thread::spawn(move || server.query_ok("ALTER TABLE item ADD note INT"));
+    let waiting = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
+        WHERE DB = 'claims_ddl' AND STATE LIKE '%metadata lock%'";
+    eventually("the DDL to wait", || {
+        shared_servers()[0].client("").query_text(waiting) == "1"
+    });
+
+    let poll = worker.query_ok("SELECT id FROM item ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED");
+    assert_eq!(poll.rows, [["0"], ["1"]]);
+    worker.query_ok("COMMIT");
+    migration.join().unwrap();
 }

@@ -1,5 +1,8 @@
 //! Tests of `createAhead`. The URLs of the data sources stop the servers' clocks.
 
+use diwan_proxy_db::{check_rows, load_settings};
+use diwan_testkit::eventually;
+
 use crate::support::{RunningProxy, Server, shared_servers};
 
 const NAME: &str = "periods";
@@ -82,6 +85,9 @@ fn periods_are_created_ahead_and_their_end_is_announced() {
         .unwrap();
     client.query_ok("ALTER TABLE visit ADD page INT");
     assert_eq!(client.query_text("SELECT COUNT(*) FROM visit"), "4");
+    let (settings, _) = load_settings(&running.folder.path().join("database-bank.yaml")).unwrap();
+    let report = running.runtime.block_on(check_rows(&settings)).unwrap();
+    assert_eq!(report.rows, 5);
     let removal = running.reload(|text| text.replace("createAhead: 2", ""));
     assert!(removal.unwrap_err().to_string().contains("_202703"));
 
@@ -98,4 +104,40 @@ fn periods_are_created_ahead_and_their_end_is_announced() {
         warnings[0].contains("ds_1.visit_202706 has other columns"),
         "{warnings:?}"
     );
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_new_period_disturbs_neither_a_snapshot_nor_table_locks() {
+    let name = "periods_dump";
+    let servers = [shared_servers()[0], shared_servers()[1]];
+    for server in servers {
+        server.client("").recreate_database(name);
+    }
+    let start = |create_ahead: &str| {
+        let change = |text: String| with_months(&text, JANUARY_10, create_ahead);
+        RunningProxy::start_with(&servers.map(Server::address), name, change, None)
+    };
+
+    let running = start("createAhead: 1");
+    let mut dumps = [running.client(), running.client()];
+    for table in ["visit", "click"] {
+        dumps[0].query_ok(&format!("CREATE TABLE {table} (id INT, day DATETIME)"));
+    }
+    dumps[0].query_ok("START TRANSACTION WITH CONSISTENT SNAPSHOT");
+    dumps[1].query_ok("LOCK TABLES visit READ");
+
+    // The first proxy adopts the month that a second one has created.
+    start("createAhead: 2");
+    eventually("March to be added", || {
+        let routes = running.client().query_text("PREVIEW SELECT * FROM visit");
+        routes.contains("visit_202703")
+    });
+    for dump in &mut dumps {
+        assert_eq!(dump.query_text("SELECT COUNT(*) FROM visit"), "0");
+    }
+
+    dumps[1].query_ok("UNLOCK TABLES");
+    dumps[0].query_ok("ALTER TABLE visit ADD page INT");
+    dumps[1].query_ok("INSERT INTO visit VALUES (1, '2027-03-01 00:00:00', 7)");
 }

@@ -108,3 +108,25 @@ fn a_transaction_always_gets_its_next_connection_and_readiness_shows_who_waits()
         );
     }
 }
+
+#[test]
+#[ignore = "needs a database server"]
+fn the_client_ends_a_transaction_that_a_procedure_has_started() {
+    let running = start_with_one_connection("pools_procedure");
+    let mut client = running.client();
+    client.query_ok("CREATE TABLE note (id INT)");
+    client.query_ok(
+        "CREATE PROCEDURE open_note() BEGIN START TRANSACTION; INSERT INTO note VALUES (1); END",
+    );
+
+    for (ending, expected) in [("ROLLBACK", "0"), ("COMMIT", "2")] {
+        client.query_ok("CALL open_note()");
+        client.query_ok("INSERT INTO note VALUES (2)");
+        client.query_ok(ending);
+        assert!(!is_pinned(&mut client));
+        assert_eq!(
+            running.client().query_text("SELECT COUNT(*) FROM note"),
+            expected
+        );
+    }
+}

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use diwan_proxy_sharding::{NewTable, PeriodOutlook, TableState};
 
 use super::{Cluster, Database};
+use crate::Settings;
 use crate::backend::{BackendError, concat_bytes};
 use crate::session::quote_identifier;
 
@@ -42,7 +43,8 @@ impl PeriodStatus {
             }
             None => return None,
         };
-        let (table, end) = (&self.table, &self.outlook.end);
+        let table = &self.table;
+        let end = &self.outlook.end;
         Some(format!(
             "{table} has no table for rows from {end}: {remedy}"
         ))
@@ -85,9 +87,23 @@ impl Cluster {
     /// Returns the local time of a database's first reachable server.
     async fn local_time(&self, database: &Database) -> Option<String> {
         let mut primaries = database.primaries().into_iter();
-        let source = primaries.find(|source| self.health[*source].is_up())?;
+        let source = primaries.find(|source| !self.health[*source].is_down())?;
         let [rows] = self.query_catalog(source, 0, ["SELECT NOW()"]).await.ok()?;
         String::from_utf8(rows.into_iter().flatten().next()??).ok()
+    }
+
+    /// Returns the settings with the periods that `createAhead` has already created.
+    pub(super) async fn settings_with_stored_periods(&self) -> Settings {
+        let mut settings = self.settings.clone();
+        for (database, config) in self.databases.iter().zip(&mut settings.databases) {
+            let now = self.local_time(database).await.unwrap_or_default();
+            let plans = database.planner.period_plans(&now);
+            config.rules.extend_periods(|table| {
+                let plan = plans.iter().find(|plan| plan.table == table)?;
+                Some(&plan.ready_until)
+            });
+        }
+        settings
     }
 
     /// Creates the missing tables of the periods that `createAhead` requires.
@@ -159,8 +175,8 @@ impl Cluster {
 
         let template = quote_identifier(table.template.as_bytes());
         let sql = concat_bytes(&[b"SHOW CREATE TABLE ", &template]);
-        let definition = backend.query_column(&sql, "Create Table").await?;
-        let definition = definition.flatten().unwrap_or_default();
+        let column = backend.query_column(&sql, "Create Table").await?;
+        let definition = column.flatten().unwrap_or_default();
         let sql = definition_for(table, &String::from_utf8_lossy(&definition));
         backend.run_control(&[sql]).await?;
 

@@ -1,5 +1,6 @@
 //! The proof that every stored row is where the rules expect it. It changes nothing on a server.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_proxy_sharding::{PlacementCheck, Requirement};
@@ -32,18 +33,18 @@ pub async fn check_rows(settings: &Settings) -> Result<RowReport, StartError> {
         transactions: TransactionKind::Local,
         ..settings.clone()
     };
-    let unreachable = RowReport {
-        rows: 0,
-        problems: vec!["cannot check the rows, because a data source is unreachable".to_owned()],
-    };
-    let options = StartOptions::default();
-    let Ok(cluster) = timeout(CONNECT_TIMEOUT, Cluster::new(settings, &options, None)).await else {
-        return Ok(unreachable);
-    };
-    let cluster = cluster?;
-    if !cluster.read_schemas(&cluster.primaries(), 0).await {
-        return Ok(unreachable);
+    let mut cluster = open_cluster(settings, None).await?;
+    if let Some(listed) = cluster.take_if(|listed| listed.databases_with_periods().next().is_some())
+    {
+        cluster = open_cluster(listed.settings_with_stored_periods().await, Some(&listed)).await?;
     }
+    let Some(cluster) = cluster else {
+        let problem = "cannot check the rows, because a data source is unreachable";
+        return Ok(RowReport {
+            rows: 0,
+            problems: vec![problem.to_owned()],
+        });
+    };
 
     let mut report = RowReport::default();
     for database in &cluster.databases {
@@ -64,6 +65,21 @@ pub async fn check_rows(settings: &Settings) -> Result<RowReport, StartError> {
         report.problems.extend(problems);
     }
     Ok(report)
+}
+
+/// Returns a cluster with current schemas, or `None` if a data source is unreachable.
+async fn open_cluster(
+    settings: Settings,
+    former: Option<&Cluster>,
+) -> Result<Option<Arc<Cluster>>, StartError> {
+    let options = StartOptions::default();
+    let Ok(cluster) = timeout(CONNECT_TIMEOUT, Cluster::new(settings, &options, former)).await
+    else {
+        return Ok(None);
+    };
+    let cluster = cluster?;
+    let is_read = cluster.read_schemas(&cluster.primaries(), 0).await;
+    Ok(is_read.then_some(cluster))
 }
 
 async fn run_check(

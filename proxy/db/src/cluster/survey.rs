@@ -273,7 +273,7 @@ impl ServerSurvey {
 }
 
 /// Returns the variables in which the surveyed data sources of a logical database differ.
-fn differences(settings: &Settings, surveys: &BTreeMap<usize, ServerSurvey>) -> Vec<Finding> {
+fn find_differences(settings: &Settings, surveys: &BTreeMap<usize, ServerSurvey>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for database in &settings.databases {
         for variable in COMPARED_VARIABLES {
@@ -322,7 +322,7 @@ async fn survey_sources(
         }
     }
 
-    findings.extend(differences(settings, &surveys));
+    findings.extend(find_differences(settings, &surveys));
     (findings, failures)
 }
 

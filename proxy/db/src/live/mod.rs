@@ -218,7 +218,9 @@ impl LiveConfig {
         match &stored {
             // The first configuration that is stored is usually the one that the proxy runs.
             Some(stored)
-                if !applied.stored.files.is_empty() || stored.files != current.settings.files =>
+                if !applied.stored.files.is_empty()
+                    || stored.files != current.settings.files
+                    || !stored.periods.is_empty() =>
             {
                 let successor =
                     Cluster::new(stored.settings()?, &self.options, Some(&current)).await?;

@@ -34,7 +34,7 @@ impl Pin {
     }
 }
 
-fn mentions(sql: &[u8], word: &str) -> bool {
+fn contains_text(sql: &[u8], word: &str) -> bool {
     sql.windows(word.len())
         .any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
 }
@@ -101,25 +101,23 @@ impl Session {
             Vec::new()
         };
         let may_end_state =
-            plan.pins_connection || plan.changes_schema || mentions(sql, "RELEASE_");
+            plan.pins_connection || plan.changes_schema || contains_text(sql, "RELEASE_");
 
         for source in sources {
-            let Some(held) = self.held.get_mut(source) else {
+            let Some(held) = self.held.get(source) else {
                 continue;
             };
 
-            // A procedure can leave a transaction open, and a temporary table can get another name.
-            let has_own_transaction = plan.pins_connection
-                && held.branch.is_none()
-                && !held.backend.has_locked_tables()
-                && !(held.backend.is_clean() && held.backend.is_autocommit);
-            let may_rename = held.pin.is_some() && plan.changes_schema && mentions(sql, "RENAME");
-            if has_own_transaction || may_rename {
+            // A temporary table can get another name.
+            if held.pin.is_some() && plan.changes_schema && contains_text(sql, "RENAME") {
                 self.pin_connection(*source, sql, &[ConnectionState::Unknown]);
             } else if !new_states.is_empty() {
                 self.pin_connection(*source, sql, &new_states);
             }
 
+            if plan.pins_connection {
+                self.adopt_server_transaction(*source);
+            }
             if may_end_state {
                 self.unpin_if_unneeded(*source).await;
             }

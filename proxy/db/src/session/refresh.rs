@@ -16,7 +16,7 @@ impl Session {
                 .await
                 .map_err(CommandError::Fatal)?;
         }
-        if self.cluster.is_retired() {
+        if self.cluster.is_retired() && !self.may_keep_periods() {
             self.adopt_configuration().map_err(CommandError::Fatal)?;
         }
 
@@ -40,7 +40,18 @@ impl Session {
         Ok(())
     }
 
-    fn adopt_configuration(&mut self) -> Result<(), ServerError> {
+    /// Returns whether the session may finish its transaction, or use its table locks, before it
+    /// sees the periods that `createAhead` has added. A server rejects a table that is newer than a
+    /// snapshot, or that is not among the locked ones.
+    fn may_keep_periods(&self) -> bool {
+        let current = self.live.cluster();
+        let mut held = self.held.values();
+        held.any(|held| held.branch.is_some() || held.backend.has_locked_tables())
+            && current.databases_with_periods().next().is_some()
+            && current.settings.files == self.cluster.settings.files
+    }
+
+    pub(super) fn adopt_configuration(&mut self) -> Result<(), ServerError> {
         let cluster = self.live.cluster();
         let mut users = cluster.settings.users.iter();
         let Some(user) =

@@ -170,6 +170,17 @@ impl Session {
         }
 
         let plan = self.plan_statement(sql, parameters.unwrap_or_default());
+        // DDL must reach all periods, also those that the open transaction has not used so far.
+        if self.cluster.is_retired()
+            && plan
+                .as_ref()
+                .is_ok_and(|plan| plan.access == Access::Define)
+        {
+            self.adopt_configuration().map_err(CommandError::Fatal)?;
+            self.choose_database(sql)?;
+            return Box::pin(self.run_statement(sql, parameters)).await;
+        }
+
         // `SHOW WARNINGS` and its variants report the diagnostics of the previous statement.
         if !matches!(
             plan,
@@ -293,6 +304,10 @@ impl Session {
         };
         if plan.access == Access::Write {
             self.cluster.admit_write(sql)?;
+            // A transaction may still use an earlier configuration's periods.
+            if self.cluster.is_retired() {
+                self.live.cluster().admit_write(sql)?;
+            }
         }
         if plan.access != Access::Read {
             self.wait_for_primaries(parts).await?;
@@ -583,7 +598,7 @@ impl Session {
             _ => Err(ServerError::new(
                 1235,
                 b"42000",
-                "a transaction under LOCK TABLES or WITH CONSISTENT SNAPSHOT cannot write to several databases; use BEGIN instead",
+                "a transaction under LOCK TABLES or WITH CONSISTENT SNAPSHOT, or one that a procedure has started, cannot write to several databases; use BEGIN instead",
             )
             .into()),
         }

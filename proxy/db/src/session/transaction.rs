@@ -131,6 +131,32 @@ impl Session {
         self.update_status_flags();
     }
 
+    /// Makes a transaction that a procedure has left open on a connection the session's own, so
+    /// that the client's `COMMIT` and `ROLLBACK` reach it.
+    pub(super) fn adopt_server_transaction(&mut self, source: usize) {
+        let Some(held) = self.held.get_mut(&source) else {
+            return;
+        };
+        if self.transaction.is_some() || held.backend.has_locked_tables() {
+            return;
+        }
+
+        self.is_autocommit &= held.backend.is_autocommit;
+        if !held.backend.is_clean() {
+            held.branch = Some(None);
+            held.has_changed = held.backend.has_written();
+            self.transaction = Some(Transaction {
+                scope: TransactionScope::Ordinary,
+                mode: TransactionMode::Plain(b"START TRANSACTION".to_vec()),
+                characteristics: None,
+                savepoints: Vec::new(),
+                is_read_only: false,
+                members: BTreeSet::from([source]),
+            });
+        }
+        self.update_status_flags();
+    }
+
     pub(super) fn scope(&self) -> Option<TransactionScope> {
         self.transaction
             .as_ref()

@@ -80,6 +80,17 @@ pub enum TableState {
     Different,
 }
 
+impl DataNode {
+    /// Returns the node of another period that corresponds to this node of `own`.
+    fn for_period(&self, own: &Period, other: &Period) -> Self {
+        let prefix = &self.table[..self.table.len() - own.suffix.len()];
+        Self {
+            source: self.source,
+            table: format!("{prefix}{}", other.suffix).into(),
+        }
+    }
+}
+
 impl ShardedTable {
     fn interval(&self) -> Option<&Interval> {
         match &self.by_table {
@@ -129,13 +140,10 @@ impl ShardedTable {
         let mut added = Vec::new();
         let later = interval.periods_from(last.start).skip(1);
         for period in later.take_while(|period| period.start <= until) {
-            added.extend(self.nodes_of(&last).map(|node| {
-                let prefix = &node.table[..node.table.len() - last.suffix.len()];
-                DataNode {
-                    source: node.source,
-                    table: format!("{prefix}{}", period.suffix).into(),
-                }
-            }));
+            added.extend(
+                self.nodes_of(&last)
+                    .map(|node| node.for_period(&last, &period)),
+            );
         }
 
         // A suffix without the year repeats.
@@ -244,10 +252,17 @@ impl StoredPeriods<'_> {
         let ahead = usize::from(self.table.create_ahead?);
         let last = self.table.last_period()?;
         let wanted = self.interval.periods_from(now).take(ahead + 1).last();
+        // An earlier run may have had a higher value of `createAhead`.
+        let is_stored = |period: &Period| {
+            let mut nodes = self.table.nodes_of(&last);
+            nodes.any(|node| self.exists(&node.for_period(&last, period)))
+        };
         let periods: Vec<Period> = self
             .interval
             .periods_from(now.min(last.start))
-            .take_while(|period| wanted.as_ref().is_some_and(|end| period.start <= end.start))
+            .take_while(|period| {
+                wanted.as_ref().is_some_and(|end| period.start <= end.start) || is_stored(period)
+            })
             .take(PERIODS_MAX + 1)
             .collect();
 

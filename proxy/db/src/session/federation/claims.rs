@@ -2,6 +2,7 @@
 //! returns.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use diwan_proxy_sharding::{Access, Claim, Format, Plan};
 use diwan_wire_mysql::OkPacket;
@@ -15,6 +16,8 @@ use crate::session::{CommandError, Session};
 const SPARE_CANDIDATES: usize = 64;
 /// Maximum number of candidates. If other clients have locked as many rows, fewer are returned.
 const CANDIDATES_MAX: usize = 100_000;
+/// `ER_LOCK_WAIT_TIMEOUT`.
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 impl Session {
     pub(super) async fn claim_rows(
@@ -122,6 +125,12 @@ impl Session {
         let is_autocommit = std::mem::replace(&mut self.is_autocommit, true);
         let shows_autocommit = std::mem::take(&mut self.shows_autocommit);
 
+        // DDL may be waiting for this session, and the server would let the read wait for that DDL.
+        let variables = self.variables.clone();
+        if !held.is_empty() {
+            self.variables = Arc::new(variables.with_system("lock_wait_timeout", "1"));
+        }
+
         let keys = self.read_keys(query).await;
 
         self.release_connections();
@@ -130,8 +139,15 @@ impl Session {
         self.transaction = transaction;
         self.is_autocommit = is_autocommit;
         self.shows_autocommit = shows_autocommit;
+        self.variables = variables;
         self.update_status_flags();
-        keys
+
+        match keys {
+            Err(CommandError::Recoverable(error)) if error.number == LOCK_WAIT_TIMEOUT => {
+                self.read_keys(query).await
+            }
+            keys => keys,
+        }
     }
 
     /// Runs a query on the primaries, and returns each row as a list of literals.

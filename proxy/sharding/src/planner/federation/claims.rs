@@ -28,7 +28,7 @@ pub struct Claim {
     locking_clause: RewrittenStatement,
 }
 
-fn joined(parts: &[&RewrittenStatement]) -> RewrittenStatement {
+fn join_parts(parts: &[&RewrittenStatement]) -> RewrittenStatement {
     let mut written = RewrittenStatement::default();
     for part in parts {
         written.push_sql(&part.sql);
@@ -38,7 +38,7 @@ fn joined(parts: &[&RewrittenStatement]) -> RewrittenStatement {
     written
 }
 
-fn text(sql: impl Into<Vec<u8>>) -> RewrittenStatement {
+fn plain_sql(sql: impl Into<Vec<u8>>) -> RewrittenStatement {
     RewrittenStatement {
         sql: sql.into(),
         parameters: Vec::new(),
@@ -48,14 +48,14 @@ fn text(sql: impl Into<Vec<u8>>) -> RewrittenStatement {
 impl Claim {
     /// Returns the query for the keys of the first `count` matching rows, which locks nothing.
     pub fn candidates(&self, count: usize) -> RewrittenStatement {
-        joined(&[
+        join_parts(&[
             &self.hints,
-            &text(format!("SELECT {} FROM", self.key.join(", "))),
+            &plain_sql(format!("SELECT {} FROM", self.key.join(", "))),
             &self.table,
-            &text("WHERE"),
+            &plain_sql("WHERE"),
             &self.condition,
             &self.order,
-            &text(format!("LIMIT {count}")),
+            &plain_sql(format!("LIMIT {count}")),
         ])
     }
 
@@ -73,11 +73,11 @@ impl Claim {
             }
             None => "FALSE AND".to_owned(),
         };
-        joined(&[
+        join_parts(&[
             &self.hints,
             &self.select_list,
             &self.table,
-            &text(format!("WHERE {selection}")),
+            &plain_sql(format!("WHERE {selection}")),
             &self.condition,
             &self.locking_clause,
         ])
@@ -139,8 +139,8 @@ impl PlanRequest<'_> {
         self.sharded_table(name)?;
         let count = self.constants().token_value(limit.count)?.as_integer()?;
         // A server also marks the columns of a unique index as primary if there is no such key.
-        let table = self.name_resolver().table_location(name).1;
-        let table = table.filter(|table| table.names.contains("primary"))?;
+        let (_, definition) = self.name_resolver().table_location(name);
+        let table = definition.filter(|table| table.names.contains("primary"))?;
         let key_columns = table
             .columns
             .iter()
@@ -154,13 +154,16 @@ impl PlanRequest<'_> {
             self.copy_tokens(Span { from, to }, Vec::new(), &mut written);
             written
         };
-        let condition = select.condition.as_ref().map_or(text("TRUE"), |condition| {
-            joined(&[
-                &text("("),
-                &copy(condition.span.from, condition.span.to),
-                &text(")"),
-            ])
-        });
+        let condition = select
+            .condition
+            .as_ref()
+            .map_or(plain_sql("TRUE"), |condition| {
+                join_parts(&[
+                    &plain_sql("("),
+                    &copy(condition.span.from, condition.span.to),
+                    &plain_sql(")"),
+                ])
+            });
 
         Some(Claim {
             count: usize::try_from(count).ok()?,
@@ -200,6 +203,8 @@ impl PlanRequest<'_> {
             && select.distinct.is_none()
             && select.group.is_empty()
             && select.having.is_none()
+            && !select.calc_found_rows
+            && !select.has_windows(query)
             && !aggregates
             && !query.order.iter().any(uses_select_list)
     }
