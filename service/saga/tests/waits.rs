@@ -438,7 +438,7 @@ fn a_restored_saga_that_moves_money_leaves_its_wait_only_after_a_command() {
         }
         assert_eq!(harness.history().0, "RU");
         let reason = &harness.saga().exception.as_ref().unwrap().message;
-        assert!(reason.contains("diwan saga forward"), "{reason}");
+        assert!(reason.contains("Continue after a restore"), "{reason}");
 
         harness.forward(json!({})).unwrap();
         harness.advance_to(1_000 * HOUR + 1);
@@ -470,6 +470,23 @@ fn a_restored_saga_that_moves_money_repeats_its_call_only_after_a_command() {
         Ok(Delivered)
     );
     assert_eq!(harness.history().0, "SU");
+}
+
+#[test]
+fn a_restored_saga_with_a_pending_debit_is_held_and_can_be_closed() {
+    let mut definition = payout();
+    definition["States"]["Pay"]["Extensions"]["effect"] = "debit".into();
+    let mut harness = started(&definition);
+    harness.execute(Request::Restored(7)).unwrap();
+    assert_eq!(
+        signal(&mut harness, "result", json!({"state": "PAID"})),
+        Ok(Kept)
+    );
+
+    let forget = || Command::Forget { saga: "s".into() };
+    assert!(harness.apply(forget()).is_err());
+    harness.execute(Request::AllowUnbalanced(forget())).unwrap();
+    assert!(harness.sagas.is_empty());
 }
 
 #[test]

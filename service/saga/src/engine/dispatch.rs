@@ -171,6 +171,11 @@ impl Sagas {
             }
             Command::Forget { saga } => {
                 let key = target_of(self, &saga, OperatorCommand::Forget, &Map::new())?;
+                // A restored saga may have finished since the backup.
+                if options.allows_unbalanced && self.waits_unconfirmed(key) {
+                    self.abandon_saga(key);
+                    self.process_queued_work();
+                }
                 self.forget(key)?
             }
             Command::Spread { logs } => self.record_log_count(logs)?,

@@ -3,7 +3,7 @@
 //! After the backup was taken, such a saga may have paid or refunded. It can take the other path
 //! now, because a call, a signal or a deadline may have another outcome. If it moves money, it
 //! therefore continues only after an operator's command. One that is compensating has already
-//! chosen its path, and that of a pending payment is chosen by the provider.
+//! chosen its path, and that of a pending credit is chosen by the provider.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,10 +12,11 @@ use super::exception::{Code, Exception};
 use super::parked::SagaRef;
 use super::saga::Saga;
 use super::sagas::Sagas;
-use super::signals::OpenWait;
+use super::signals::{OpenWait, Position};
+use crate::lang::Money;
 
 const HOLD_REASON: &str = "the cluster was restored, and may have lost this saga's later steps: \
-    check its participants, and then run `diwan saga forward`, `compensate` or `forget`";
+    check its participants, and follow \"Continue after a restore\" in the saga guide";
 
 /// The latest restore of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +42,7 @@ impl Sagas {
                 && (saga.is_running || saga.recovery.is_some())
                 && self.can_move_money(&saga.tenant, saga.machine)
                 && self.open_waits(saga).is_empty()
-                && !self.has_pending_payment(saga)
+                && !self.is_querying_credit(saga)
         };
         let undecided = live().filter_map(SagaRef::active).filter(is_undecided);
         let keys: Vec<SagaKey> = undecided.map(|saga| saga.key).collect();
@@ -61,11 +62,17 @@ impl Sagas {
         }
     }
 
-    /// Returns whether a saga is querying the result of a payment that its provider has accepted.
-    fn has_pending_payment(&self, saga: &Saga) -> bool {
-        let settlements = &self.machines[saga.machine.0 as usize].settlements;
+    /// Returns whether a state learns the result of a credit.
+    fn settles_credit(&self, (machine, state): Position) -> bool {
+        let definition = &self.machines[machine.0 as usize];
+        let payment = definition.settlements.settled_by(state);
+        payment
+            .is_some_and(|payment| definition.machine.state(payment).money == Some(Money::Credit))
+    }
+
+    fn is_querying_credit(&self, saga: &Saga) -> bool {
         let last = saga.records.last();
-        last.is_some_and(|record| settlements.settled_by(record.state).is_some())
+        last.is_some_and(|record| self.settles_credit((saga.machine, record.state)))
     }
 
     /// Returns whether a root saga may leave a `Wait` only after an operator's command.
@@ -74,10 +81,12 @@ impl Sagas {
             root.started_ms <= restore.started_until_ms
                 && root.confirmed_restore_ms != Some(restore.wall_ms)
         });
-        is_unconfirmed && !self.is_settling(wait) && self.can_move_money(&root.tenant, root.machine)
+        is_unconfirmed
+            && !self.settles_credit(wait.position)
+            && self.can_move_money(&root.tenant, root.machine)
     }
 
-    fn waits_unconfirmed(&self, root: SagaKey) -> bool {
+    pub(super) fn waits_unconfirmed(&self, root: SagaKey) -> bool {
         self.restore.is_some()
             && self.saga(root).is_some_and(|root| {
                 let waits = self.open_waits(root);

@@ -42,11 +42,11 @@ pub struct OpenWait {
     pub deadline_ms: u64,
     saga: SagaKey,
     record: u32,
-    position: Position,
+    pub(super) position: Position,
 }
 
 /// A state of a registered definition.
-type Position = (MachineId, StateId);
+pub(super) type Position = (MachineId, StateId);
 
 /// The saga that a name selects.
 enum Recipient<'a> {
@@ -302,13 +302,6 @@ impl Sagas {
 
         reached.retain(|position| self.state_at(*position).wait().is_some());
         reached.into_iter().collect()
-    }
-
-    /// Returns whether a `Wait` state learns the result of a payment.
-    pub(super) fn is_settling(&self, wait: &OpenWait) -> bool {
-        let (machine, state) = wait.position;
-        let settlements = &self.machines[machine.0 as usize].settlements;
-        settlements.settled_by(state).is_some()
     }
 
     fn state_at(&self, (machine, state): Position) -> &State {
