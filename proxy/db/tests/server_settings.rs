@@ -167,3 +167,57 @@ fn the_survey_names_each_missing_grant_until_it_is_given() {
     }
     assert_eq!(survey(), []);
 }
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_reset_connection_keeps_the_settings_of_init_connect() {
+    let (servers, running) = start_bank(["", ""], |text| text);
+    // A server skips `init_connect` for an administrator.
+    for mut root in servers.each_ref().map(|server| server.client("")) {
+        root.query_ok("CREATE USER app@'127.0.0.1'");
+        root.query_ok("GRANT ALL ON bank.* TO app@'127.0.0.1'");
+        root.query_ok(r#"SET GLOBAL init_connect = "SET time_zone = '+08:00', NAMES latin1""#);
+    }
+    let as_app = |text: String| {
+        text.replace("username: root", "username: app")
+            .replace("Size: 20", "Size: 1")
+    };
+    running.reload(as_app).unwrap();
+
+    let settings = "SELECT @@time_zone, @@character_set_client FROM account WHERE id = 0";
+    let mut other = running.client();
+    other.query_ok("SET @other = 1");
+    assert_eq!(other.query_ok(settings).rows, [["+08:00", "latin1"]]);
+    assert_eq!(
+        running.client().query_ok(settings).rows,
+        [["+08:00", "latin1"]]
+    );
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn a_driver_limits_the_time_and_the_rows_of_one_statement() {
+    let running = RunningProxy::start("statement_limits");
+    let mut client = running.client();
+    client.query_ok("CREATE TABLE account (id INT PRIMARY KEY, balance INT)");
+    client.query_ok(
+        "SET STATEMENT max_statement_time=20 FOR INSERT INTO account VALUES (0, 0), (1, 0), (2, 0)",
+    );
+
+    let limited = "SET STATEMENT max_statement_time=20, SQL_SELECT_LIMIT=2 FOR SELECT id FROM account ORDER BY id";
+    assert_eq!(client.query_ok(limited).rows, [["0"], ["1"]]);
+    let statement = client.prepare(limited).unwrap().statement;
+    for _ in 0..4 {
+        assert_eq!(client.execute(statement, &[]).unwrap().payloads.len(), 2);
+    }
+
+    let mut holder = running.client();
+    holder.query_ok("BEGIN");
+    holder.query_ok("UPDATE account SET balance = 7 WHERE id = 2");
+    let blocked = "SET STATEMENT max_statement_time=0.2 FOR UPDATE account SET balance = 1";
+    assert_eq!(client.query_error(blocked), 1969);
+    assert_eq!(
+        client.query_ok("SELECT balance FROM account").rows,
+        [["0"]; 3]
+    );
+}

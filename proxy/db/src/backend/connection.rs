@@ -126,6 +126,8 @@ pub(crate) struct Backend {
     pub(crate) kind: ConnectionOptions,
     pub(crate) variables: Arc<Variables>,
     pub(super) profile: ConnectionProfile,
+    /// The statements that restore the effect of the server's `init_connect`.
+    pub(super) initial_statements: Vec<Vec<u8>>,
     /// Number of outstanding responses.
     pub(super) pending_responses: usize,
     /// Statement that starts a transaction, to be sent with the next command.
@@ -241,6 +243,7 @@ impl Backend {
             kind,
             variables: Arc::default(),
             profile,
+            initial_statements: Vec::new(),
             pending_responses: 0,
             pending_begin: None,
             sent_begin: None,
@@ -259,6 +262,9 @@ impl Backend {
             command_bytes_max: usize::MAX,
         };
 
+        if backend.profile.is_pooled {
+            backend.record_initial_variables().await?;
+        }
         backend.apply_profile().await?;
         Ok(backend)
     }
@@ -707,7 +713,8 @@ impl Backend {
         let names = format!(
             "SET character_set_client = {id}, character_set_results = {id}, collation_connection = {id}"
         );
-        match self.run_control(&[names]).await {
+        let statements = [&[names.into_bytes()], &self.initial_statements[..]].concat();
+        match self.run_control(&statements).await {
             Ok(()) | Err(BackendError::Server(_)) => self.apply_profile().await,
             Err(error) => Err(error),
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use diwan_proxy_sharding::{NewTable, PeriodOutlook, TableState};
+use diwan_wire_mysql::ServerError;
 
 use super::{Cluster, Database};
 use crate::Settings;
@@ -169,15 +170,18 @@ impl Cluster {
         // In the default mode, the definition has all options and quotes names with backticks. A
         // foreign key may refer to a table that is created next.
         let mut backend = self.connect(source).await?;
-        let setup = "SET sql_mode = 'NO_ENGINE_SUBSTITUTION', sql_quote_show_create = 1, \
-            foreign_key_checks = 0, lock_wait_timeout = 5";
+        let setup = "SET NAMES utf8mb4, sql_mode = 'NO_ENGINE_SUBSTITUTION', \
+            sql_quote_show_create = 1, foreign_key_checks = 0, lock_wait_timeout = 5";
         backend.run_control(&[setup]).await?;
 
         let template = quote_identifier(table.template.as_bytes());
         let sql = concat_bytes(&[b"SHOW CREATE TABLE ", &template]);
         let column = backend.query_column(&sql, "Create Table").await?;
-        let definition = column.flatten().unwrap_or_default();
-        let sql = definition_for(table, &String::from_utf8_lossy(&definition));
+        let definition = String::from_utf8(column.flatten().unwrap_or_default()).map_err(|_| {
+            let text = "its template has a binary default value; create it on the server";
+            ServerError::new(1105, b"HY000", text)
+        })?;
+        let sql = definition_for(table, &definition);
         backend.run_control(&[sql]).await?;
 
         tracing::info!(database = %table.source, table = %table.name, "created the table of a period");

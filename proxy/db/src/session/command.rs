@@ -7,6 +7,7 @@ use bytes::Bytes;
 use diwan_proxy_sharding::{Command, DistSql, Format, first_statement};
 use diwan_wire_mysql::{
     Capabilities, ChangeUser, Command as Code, OkPacket, ServerError, ServerStatus, SessionChange,
+    read_statement_id,
 };
 
 use super::client::ResponseEnd;
@@ -39,13 +40,17 @@ impl Session {
                 self.prepare_statement(payload.slice(1..)).await?;
             }
             Code::STMT_EXECUTE | Code::STMT_BULK_EXECUTE => {
-                let measurement = self.measure_prepared(payload)?;
+                let statement_id = read_statement_id(payload)?;
+                let measurement = self.measure_prepared(statement_id)?;
+                let limits = self.prepared.get(statement_id)?.limits;
+                let former_limit = self.enter_limits(limits);
                 let outcome = if *code == Code::STMT_EXECUTE {
                     self.execute_statement(payload).await
                 } else {
                     // This large future must not increase the future size of every command.
                     Box::pin(self.execute_bulk(payload)).await
                 };
+                self.leave_limits(former_limit);
                 self.record_statement(measurement, &outcome);
                 outcome?;
             }
@@ -117,8 +122,11 @@ impl Session {
             if !rest.is_empty() {
                 self.client.status |= ServerStatus::MORE_RESULTS;
             }
-            let measurement = self.measure_text(statement);
-            let outcome = self.run_text_statement(statement).await;
+            let (limits, inner) = self.split_limits(statement);
+            let measurement = self.measure_text(inner);
+            let former_limit = self.enter_limits(limits);
+            let outcome = self.run_text_statement(inner).await;
+            self.leave_limits(former_limit);
             self.record_statement(measurement, &outcome);
             self.client.status &= !ServerStatus::MORE_RESULTS;
             outcome?;

@@ -24,6 +24,7 @@ mod federation;
 mod idle;
 mod keys;
 mod kill;
+mod limits;
 mod literals;
 mod locks;
 mod merge;
@@ -132,6 +133,8 @@ pub(crate) struct Session {
     proxy_warnings: u16,
     /// Whether `COMMIT RELEASE` or `ROLLBACK RELEASE` has requested a disconnect.
     is_released: bool,
+    /// The value of `max_statement_time` that applies only to the current statement.
+    time_limit_seconds: Option<f64>,
     /// The work of the current statement so far.
     work: StatementWork,
 }
@@ -196,6 +199,7 @@ impl Session {
             diagnostics: Vec::new(),
             proxy_warnings: 0,
             is_released: false,
+            time_limit_seconds: None,
             work: StatementWork::default(),
         };
 

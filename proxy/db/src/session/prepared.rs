@@ -14,6 +14,7 @@ use foldhash::fast::RandomState;
 use super::binding::{Execution, StatementBinding};
 use super::comments::resolve_executable_comments;
 use super::cursor::Cursor;
+use super::limits::StatementLimits;
 use super::result_filter::ResultFilter;
 use super::{CommandError, Session};
 use crate::packets::MESSAGE_BYTES_MAX;
@@ -32,6 +33,7 @@ const LAST_STATEMENT_ID: u32 = u32::MAX;
 pub(super) struct PreparedStatement {
     pub(super) sql: Bytes,
     pub(super) binding: StatementBinding,
+    pub(super) limits: StatementLimits,
     /// The statistics of the statement's shape, unless they have been evicted.
     pub(super) totals: Weak<ShapeTotals>,
     has_columns: bool,
@@ -107,6 +109,8 @@ impl Session {
             return Err(ServerError::new(1461, b"42000", text).into());
         }
 
+        let (limits, inner) = self.split_limits(&sql);
+        let sql = sql.slice_ref(inner);
         let sql = match resolve_executable_comments(&sql, self.cluster.dialect, &self.context) {
             Cow::Borrowed(_) => sql,
             Cow::Owned(resolved_sql) => resolved_sql.into(),
@@ -137,6 +141,7 @@ impl Session {
         let statement = PreparedStatement {
             binding: self.new_binding(&sql),
             sql,
+            limits,
             totals: Weak::new(),
             has_columns: !columns.is_empty(),
             types: Vec::new(),

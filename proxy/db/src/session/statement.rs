@@ -295,10 +295,11 @@ impl Session {
     /// Executes a plan and writes its response, except for the final packet.
     pub(super) async fn run_plan(
         &mut self,
-        plan: Plan,
+        mut plan: Plan,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
     ) -> Result<(ResponseEnd, OkPacket), CommandError> {
+        self.add_time_limit(&mut plan);
         let Action::Run { parts, .. } = &plan.action else {
             return Ok((ResponseEnd::Ok, OkPacket::default()));
         };

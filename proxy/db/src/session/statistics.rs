@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use diwan_proxy_sharding::statement_shape;
-use diwan_wire_mysql::read_statement_id;
 use tokio::time::Instant;
 
 use super::{CommandError, Session};
@@ -39,8 +38,11 @@ impl Session {
     }
 
     /// Starts to measure the execution of a prepared statement, whose shape is computed only once.
-    pub(super) fn measure_prepared(&mut self, payload: &[u8]) -> Result<Measurement, CommandError> {
-        let statement = self.prepared.get(read_statement_id(payload)?)?;
+    pub(super) fn measure_prepared(
+        &mut self,
+        statement_id: u32,
+    ) -> Result<Measurement, CommandError> {
+        let statement = self.prepared.get(statement_id)?;
         let totals = statement.totals.upgrade().unwrap_or_else(|| {
             let shape = statement_shape(&statement.sql, &self.context);
             let totals = self.cluster.statistics.totals_of(
