@@ -151,7 +151,9 @@ impl Cluster {
             .primaries()
             .into_iter()
             .filter_map(|source| self.missing_grant(source));
-        let sources = self.settings.active_sources();
+        // A server that hangs fills the pools of all proxies, and a balancer must not remove them.
+        let are_all_up = self.reachable_primaries() == self.primaries();
+        let sources = self.settings.active_sources().filter(|_| are_all_up);
         grants
             .chain(sources.filter_map(|source| self.pool.exhaustion(source)))
             .chain((!self.lease.is_valid()).then(|| EXPIRED.to_owned()))

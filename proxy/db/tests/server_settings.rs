@@ -1,6 +1,7 @@
 //! Tests with servers whose settings differ from the defaults, and from each other.
 
 use diwan_proxy_db::{load_settings, survey_servers};
+use diwan_testkit::eventually;
 
 use crate::support::{RunningProxy, Server, TestClient, is_mysql};
 
@@ -220,4 +221,47 @@ fn a_driver_limits_the_time_and_the_rows_of_one_statement() {
         client.query_ok("SELECT balance FROM account").rows,
         [["0"]; 3]
     );
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_server_that_was_down_at_the_start_causes_neither_wrong_keys_nor_half_a_transfer() {
+    let late_options = "--auto-increment-increment=2 --innodb-rollback-on-timeout";
+    let (mut servers, _) = start_bank(["", late_options], |text| text);
+    servers[1]
+        .client(NAME)
+        .query_ok("CREATE TABLE note (id INT PRIMARY KEY AUTO_INCREMENT)");
+    servers[1].kill();
+    let addresses = servers.each_ref().map(Server::address);
+    let running = RunningProxy::start_with(&addresses, NAME, |text| text, None);
+    servers[1].run();
+
+    let mut client = running.client();
+    eventually("the second server", || client.query("SELECT * FROM note"));
+    let done = client
+        .query_ok("INSERT INTO note VALUES (NULL), (NULL)")
+        .done;
+    assert_eq!((done.insert_id, done.warnings), (0, 1));
+
+    let mut client =
+        time_out_after_transfer(&running, "UPDATE account SET balance = 1 WHERE id = 3");
+    assert_eq!(client.query_error("COMMIT"), 1180);
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_transaction_cannot_commit_after_it_has_lost_its_shared_locks() {
+    let (mut servers, running) = start_bank(["", ""], |text| text);
+    let mut client = running.client();
+    client.query_ok("BEGIN");
+    client.query_ok("SELECT * FROM account WHERE id = 1 LOCK IN SHARE MODE");
+    client.query_ok("UPDATE account SET balance = 7 WHERE id = 0");
+
+    servers[1].kill();
+    servers[1].run();
+    assert!(client.query("COMMIT").is_err());
+    let stored = servers[0]
+        .client(NAME)
+        .query_text("SELECT balance FROM account");
+    assert_eq!(stored, "100");
 }

@@ -108,6 +108,9 @@ pub fn fuzz_all(data: &[u8]) {
         let _ = planner.subqueries(sql, &parameters, &context);
         let _ = planner.federate(sql, &parameters, &context, true);
         let _ = planner.write_step(sql, &parameters, &context);
+        let _ = planner.claim(sql, &parameters, &context);
+        let _ = planner.connection_states(sql, &context);
+        let _ = crate::statement_shape(sql, &context);
         let _ = planner.names().definition(sql);
         planner.names().write_column(sql, &mut Vec::new());
 

@@ -126,6 +126,8 @@ pub(crate) struct Backend {
     pub(crate) kind: ConnectionOptions,
     pub(crate) variables: Arc<Variables>,
     pub(super) profile: ConnectionProfile,
+    /// The connection's `auto_increment_increment` under its profile, once it has been read.
+    pub(super) key_step: Option<u64>,
     /// The statements that restore the effect of the server's `init_connect`.
     pub(super) initial_statements: Vec<Vec<u8>>,
     /// Number of outstanding responses.
@@ -243,6 +245,7 @@ impl Backend {
             kind,
             variables: Arc::default(),
             profile,
+            key_step: None,
             initial_statements: Vec::new(),
             pending_responses: 0,
             pending_begin: None,

@@ -93,6 +93,17 @@ impl Backend {
         Ok(())
     }
 
+    /// Returns `auto_increment_increment`. The session must not have set that variable.
+    pub(crate) async fn key_step(&mut self) -> Option<u64> {
+        if self.key_step.is_none() {
+            let step = self
+                .query_number(b"SELECT @@auto_increment_increment")
+                .await;
+            self.key_step = step.ok().flatten();
+        }
+        self.key_step
+    }
+
     pub(super) async fn apply_profile(&mut self) -> Result<(), BackendError> {
         let statements = self.profile.statements.clone();
         self.run_control(&statements).await?;

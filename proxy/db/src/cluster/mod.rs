@@ -149,6 +149,8 @@ pub(crate) struct Cluster {
     suspended: RwLock<Vec<String>>,
     health: Vec<Arc<SourceHealth>>,
     monitors: Mutex<JoinSet<()>>,
+    /// Whether one survey has reached all data sources of this configuration.
+    has_surveyed_all: AtomicBool,
     is_retired: AtomicBool,
 }
 

@@ -170,6 +170,7 @@ impl Cluster {
             suspended: Default::default(),
             health,
             monitors: Default::default(),
+            has_surveyed_all: false.into(),
             is_retired: false.into(),
             settings,
         }))

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Weak;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -357,6 +358,7 @@ impl Cluster {
         let mut known = self.findings.lock();
         if down.is_empty() && failures.is_empty() {
             known.retain(|finding| findings.contains(finding));
+            self.has_surveyed_all.store(true, Relaxed);
         }
         for finding in findings {
             if !known.contains(&finding) {
@@ -366,9 +368,10 @@ impl Cluster {
         }
     }
 
-    /// Returns whether a lock timeout rolls back the transaction on only some of the servers.
-    pub(crate) fn has_mixed_timeout_rules(&self) -> bool {
-        self.findings.lock().iter().any(|finding| {
+    /// Returns whether a lock timeout may roll back the transaction on only some of the servers.
+    pub(crate) fn may_have_mixed_timeout_rules(&self) -> bool {
+        let findings = self.findings.lock();
+        !self.has_surveyed_all.load(Relaxed) || findings.iter().any(|finding| {
             matches!(finding, Finding::Difference { variable, .. } if *variable == ROLLBACK_ON_TIMEOUT)
         })
     }

@@ -63,7 +63,36 @@ impl Session {
                 }
             }
         }
+
+        if done.insert_id != 0 && done.affected_rows > 1 && plan.last_id == LastId::Reported {
+            self.withhold_keys_with_other_step(sources[0], done).await;
+        }
         Ok(())
+    }
+
+    /// Reports no key if a driver would derive the others with the wrong increment. That happens on
+    /// a server that was unreachable at the proxy's start, or was added later.
+    async fn withhold_keys_with_other_step(&mut self, source: usize, done: &mut OkPacket) {
+        let is_set = self
+            .variables
+            .system_literal("auto_increment_increment")
+            .is_some();
+        let Some(held) = self.held.get_mut(&source).filter(|_| !is_set) else {
+            return;
+        };
+
+        let expected = u64::from(self.context.key_step);
+        if held
+            .backend
+            .key_step()
+            .await
+            .is_some_and(|step| step != expected)
+        {
+            done.insert_id = 0;
+            let text = "The generated keys are not reported, because the servers differ in \
+                auto_increment_increment; restart the proxy";
+            self.add_warning(text.to_owned());
+        }
     }
 
     /// Returns the first key that the proxy generated for a row that was inserted.

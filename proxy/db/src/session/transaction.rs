@@ -314,10 +314,11 @@ impl Session {
             has_ended = has_ended || held.backend.has_ended_transaction().await;
         }
 
-        if has_ended && self.cluster.has_mixed_timeout_rules() {
+        if has_ended && self.cluster.may_have_mixed_timeout_rules() {
             // The client cannot know whether its transaction continues, so it must not succeed.
             self.roll_back_all_branches().await;
-            let cause = "a server ended it, and the servers differ in innodb_rollback_on_timeout";
+            let cause =
+                "a server ended it, and the servers may differ in innodb_rollback_on_timeout";
             self.set_scope(TransactionScope::Lost(cause));
         } else if has_ended {
             self.roll_back().await;
@@ -341,8 +342,27 @@ impl Session {
         message.filter(|_| writers.count() > 1)
     }
 
+    /// Drops the read-only branches whose connections have closed, so that the commit fails. The
+    /// transaction's changes may depend on their shared locks.
+    async fn drop_closed_readers(&mut self) {
+        if self.held.len() < 2 || !self.held.values().any(|held| held.has_changed) {
+            return;
+        }
+
+        let members: Vec<usize> = self.member_sources().collect();
+        for source in members {
+            if let Some(mut held) = self.held.remove(&source) {
+                if !held.has_changed && !held.backend.is_idle_and_open().await {
+                    held.backend.mark_broken();
+                }
+                self.hold_connection(held);
+            }
+        }
+    }
+
     /// Commits the open transaction and returns the outcome.
     pub(crate) async fn commit(&mut self) -> CommitOutcome {
+        self.drop_closed_readers().await;
         let Some(transaction) = &self.transaction else {
             return CommitOutcome::Committed;
         };
@@ -502,7 +522,6 @@ impl Session {
             }
         }
 
-        // Losing a read-only connection does not affect the transaction.
         self.roll_back_all_branches().await;
 
         // Hand the transaction over to recovery, which runs with the health checks.
