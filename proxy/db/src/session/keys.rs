@@ -64,7 +64,10 @@ impl Session {
             }
         }
 
-        if done.insert_id != 0 && done.affected_rows > 1 && plan.last_id == LastId::Reported {
+        // One updated row also counts as two, but its response has no summary of the records.
+        let has_several_rows = done.affected_rows > 1 && !done.info.is_empty();
+        let is_generated = matches!(plan.last_id, LastId::Reported | LastId::OnServer);
+        if done.insert_id != 0 && has_several_rows && is_generated {
             self.withhold_keys_with_other_step(sources[0], done).await;
         }
         Ok(())
