@@ -101,7 +101,7 @@ fn periods_are_created_ahead_and_their_end_is_announced() {
     assert_eq!(client.query_text("SELECT COUNT(*) FROM visit"), "5");
     let warnings = running.proxy.warnings();
     assert!(
-        warnings[0].contains("ds_1.visit_202706 has other columns"),
+        warnings[0].contains("ds_1.visit_202706 is empty and differs"),
         "{warnings:?}"
     );
 }
@@ -140,4 +140,49 @@ fn a_new_period_disturbs_neither_a_snapshot_nor_table_locks() {
     dumps[1].query_ok("UNLOCK TABLES");
     dumps[0].query_ok("ALTER TABLE visit ADD page INT");
     dumps[1].query_ok("INSERT INTO visit VALUES (1, '2027-03-01 00:00:00', 7)");
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn an_existing_period_is_added_if_it_has_rows_or_has_missed_no_ddl() {
+    let name = "periods_found";
+    let servers = [shared_servers()[0], shared_servers()[1]];
+    for server in servers {
+        server.client("").recreate_database(name);
+    }
+    let start = |create_ahead: &str| {
+        let change = |text: String| with_months(&text, JANUARY_10, create_ahead);
+        RunningProxy::start_with(&servers.map(Server::address), name, change, None)
+    };
+
+    let first = start("createAhead: 2");
+    let mut client = first.client();
+    for table in ["visit", "click"] {
+        client.query_ok(&format!(
+            "CREATE TABLE {table} (id INT, day DATETIME, page VARCHAR(9) COLLATE utf8mb4_bin DEFAULT 'a')"
+        ));
+    }
+    client.query_ok("INSERT INTO visit (id, day) VALUES (1, '2027-03-01 00:00:00')");
+
+    // DDL reaches the month that another proxy has just created.
+    start("createAhead: 3");
+    client.query_ok("ALTER TABLE visit ADD UNIQUE KEY once (id, day)");
+    let twice = "INSERT INTO visit_202704 (id, day) VALUES (0, '2027-04-01'), (0, '2027-04-01')";
+    assert_eq!(servers[0].client(name).query_error(twice), 1062);
+    drop(first);
+
+    let mut server = servers[1].client(name);
+    server.query_ok("ALTER TABLE visit_202701 MODIFY page VARCHAR(50)");
+    server.query_ok("CREATE TABLE visit_202706 LIKE visit_202704");
+    server.query_ok("ALTER TABLE visit_202706 ALTER page SET DEFAULT 'b'");
+    let second = start("createAhead: 5");
+    assert_eq!(
+        second.client().query_text("SELECT COUNT(*) FROM visit"),
+        "1"
+    );
+    let warnings = second.proxy.warnings();
+    assert!(
+        warnings[0].contains("ds_1.visit_202706 is empty"),
+        "{warnings:?}"
+    );
 }

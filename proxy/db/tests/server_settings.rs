@@ -265,3 +265,18 @@ fn a_transaction_cannot_commit_after_it_has_lost_its_shared_locks() {
         .query_text("SELECT balance FROM account");
     assert_eq!(stored, "100");
 }
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_transaction_survives_while_it_uses_only_the_other_server() {
+    let (servers, running) = start_bank(["--wait-timeout=1", ""], |text| text);
+    let mut client = running.client();
+    client.query_ok("BEGIN");
+    client.query_ok("UPDATE account SET balance = 7 WHERE id = 0");
+    client.query_ok("SELECT SLEEP(2.5) FROM account WHERE id = 1");
+    client.query_ok("COMMIT");
+    let stored = servers[0]
+        .client(NAME)
+        .query_text("SELECT balance FROM account");
+    assert_eq!(stored, "7");
+}

@@ -53,6 +53,8 @@ pub use privileges::Denial;
 pub use protection::{Backfill, ExemptUser, Protected, ResultRules, ValueError, ValueRule};
 pub use rewrite::RewrittenStatement;
 pub use route_template::{RouteTemplate, TextSettings};
-pub use rules::{Diagnostic, NewTable, Options, PeriodOutlook, PeriodPlan, Rules, TableState};
+pub use rules::{
+    Diagnostic, NewTable, Options, PeriodOutlook, PeriodPlan, Rules, TableState, TableStates,
+};
 pub use schema::{NAMES_QUERY, SCHEMA_QUERY, Schema};
 pub use shape::statement_shape;

@@ -10,9 +10,10 @@ use crate::DataSource;
 
 /// Statement that enables session state tracking, so that the server reports changes of variables,
 /// schema and transaction state. It also makes the server wait for an hour instead of a minute for
-/// its result to be read, because the proxy may read the results of other shards first.
+/// its result to be read, because the proxy may read the results of other shards first. For the same
+/// reason, a connection may be idle for as long as the proxy lets a session be.
 const ENABLE_SESSION_TRACKING: &str = "SET SESSION net_write_timeout = 3600, \
-    session_track_system_variables = '*', session_track_schema = ON, \
+    wait_timeout = 28800, session_track_system_variables = '*', session_track_schema = ON, \
     session_track_transaction_info = 'STATE'";
 
 /// Statement for the settings that the proxy implements for its sessions, and that a server must

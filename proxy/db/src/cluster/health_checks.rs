@@ -97,6 +97,10 @@ impl Cluster {
 
         let is_reused = connection.is_some();
         let mut outcome = self.try_check_source(source, connection).await;
+        // The server may have restarted with other settings.
+        if outcome.is_err() {
+            self.has_surveyed_all.store(false, Relaxed);
+        }
         // The server may have closed only this connection.
         if is_reused && matches!(outcome, Err(CheckError::Backend(_))) {
             outcome = self.try_check_source(source, None).await;

@@ -5,6 +5,7 @@ mod deadlocks;
 mod health;
 mod health_checks;
 mod interrupt;
+mod period_checks;
 mod periods;
 mod placement;
 mod recovery;
@@ -149,7 +150,7 @@ pub(crate) struct Cluster {
     suspended: RwLock<Vec<String>>,
     health: Vec<Arc<SourceHealth>>,
     monitors: Mutex<JoinSet<()>>,
-    /// Whether one survey has reached all data sources of this configuration.
+    /// Whether a survey has reached all data sources since one of them last failed a check.
     has_surveyed_all: AtomicBool,
     is_retired: AtomicBool,
 }

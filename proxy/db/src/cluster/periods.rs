@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use diwan_proxy_sharding::{NewTable, PeriodOutlook, TableState};
+use diwan_proxy_sharding::{NewTable, PeriodOutlook, TableState, TableStates};
 use diwan_wire_mysql::ServerError;
 
 use super::{Cluster, Database};
@@ -98,7 +98,7 @@ impl Cluster {
         let mut settings = self.settings.clone();
         for (database, config) in self.databases.iter().zip(&mut settings.databases) {
             let now = self.local_time(database).await.unwrap_or_default();
-            let plans = database.planner.period_plans(&now);
+            let plans = self.inspect_periods(database, &now).await;
             config.rules.extend_periods(|table| {
                 let plan = plans.iter().find(|plan| plan.table == table)?;
                 Some(&plan.ready_until)
@@ -112,15 +112,16 @@ impl Cluster {
         let Some(now) = self.local_time(database).await else {
             return Vec::new();
         };
-        let plan = || database.planner.period_plans(&now);
+        let unchecked = database.planner.period_plans(&now, &TableStates::new());
         let mut errors = BTreeMap::new();
 
         // DDL that is in progress may not have changed the template yet, or may be dropping it.
-        if plan().iter().any(|plan| !plan.pending.is_empty())
+        if unchecked.iter().any(|plan| !plan.pending.is_empty())
             && self.read_schemas(&database.primaries(), 0).await
             && database.unfinished_ddl_count() == 0
         {
-            let pending = plan().into_iter().flat_map(|plan| plan.pending);
+            let plans = self.inspect_periods(database, &now).await;
+            let pending = plans.into_iter().flat_map(|plan| plan.pending);
             for table in pending.filter(|table| table.state == TableState::Missing) {
                 if let Err(error) = self.create_table(database, &table).await {
                     errors.insert((table.source, table.name), error);
@@ -138,13 +139,14 @@ impl Cluster {
             } = table;
             match (table.state, errors.get(&(source.clone(), name.clone()))) {
                 (TableState::Different, _) => {
-                    format!("{source}.{name} has other columns than {template}; alter or drop it")
+                    format!("{source}.{name} is empty and differs from {template}; drop it")
                 }
                 (_, Some(error)) => format!("cannot create {source}.{name}: {error}"),
                 (_, None) => format!("{source}.{name} waits for unfinished DDL or for a server"),
             }
         };
-        plan()
+        self.inspect_periods(database, &now)
+            .await
             .into_iter()
             .map(|plan| PeriodProgress {
                 obstacle: plan.pending.first().map(describe),

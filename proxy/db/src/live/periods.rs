@@ -30,6 +30,9 @@ impl LiveConfig {
             self.update_periods().await;
         }
 
+        // The last period with rows is now the template of the later ones.
+        self.update_periods().await;
+
         let task = update_periodically(Arc::downgrade(self));
         self.tasks.lock().await.spawn(task);
     }
@@ -45,7 +48,7 @@ impl LiveConfig {
     }
 
     /// Creates the tables that are due, and adds the complete periods to the rules.
-    async fn update_periods(&self) {
+    pub(crate) async fn update_periods(&self) {
         let cluster = self.cluster();
         let mut ready = BTreeMap::new();
         let mut obstacles = BTreeMap::new();

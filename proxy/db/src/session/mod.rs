@@ -120,6 +120,8 @@ pub(crate) struct Session {
     /// connections normally have it on, because the proxy starts transactions explicitly.
     shows_autocommit: bool,
     idle_timeout: Duration,
+    /// When the held connections last got a statement that keeps them open.
+    kept_alive_at: std::time::Instant,
     transaction: Option<Transaction>,
     /// Characteristics that `SET TRANSACTION` specified for the next transaction.
     next_characteristics: Option<Vec<u8>>,
@@ -191,6 +193,7 @@ impl Session {
             is_autocommit: true,
             shows_autocommit: false,
             idle_timeout: Duration::from_secs(DEFAULT_IDLE_TIMEOUT_SECONDS),
+            kept_alive_at: std::time::Instant::now(),
             transaction: None,
             next_characteristics: None,
             held: BTreeMap::new(),

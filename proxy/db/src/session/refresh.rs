@@ -1,7 +1,9 @@
 //! The move of a session to the newest configuration, before each of its commands.
 
 use std::sync::Arc;
+use std::time::Instant;
 
+use diwan_proxy_sharding::Plan;
 use diwan_wire_mysql::ServerError;
 
 use super::{CommandError, Session};
@@ -20,7 +22,11 @@ impl Session {
             self.adopt_configuration().map_err(CommandError::Fatal)?;
         }
 
-        self.require_connections()
+        self.require_connections()?;
+        if !self.held.is_empty() && self.kept_alive_at.elapsed() > self.idle_timeout / 8 {
+            Box::pin(self.keep_connections_alive()).await?;
+        }
+        Ok(())
     }
 
     /// Fails if a held connection has been interrupted. The next statement could otherwise reach a
@@ -49,6 +55,44 @@ impl Session {
         held.any(|held| held.branch.is_some() || held.backend.has_locked_tables())
             && current.databases_with_periods().next().is_some()
             && current.settings.files == self.cluster.settings.files
+    }
+
+    /// Adds the periods that are due, and returns whether the session must adopt a newer
+    /// configuration. DDL must reach all periods, also those that another proxy has created or the
+    /// open transaction has not used so far.
+    pub(super) async fn lacks_periods(&mut self, plan: &Plan) -> bool {
+        let mut databases = self.cluster.settings.databases.iter();
+        let has_periods =
+            databases.any(|config| config.rules.tables_created_ahead().next().is_some());
+        // The update would wait for the session's own locks.
+        let has_locks = self
+            .held
+            .values()
+            .any(|held| held.backend.has_locked_tables());
+        if has_periods && !plan.pins_connection && !has_locks {
+            let sources = self.database.primaries();
+            self.live.cluster().read_schemas(&sources, self.core).await;
+            let live = self.live.clone();
+            let update = async move { live.update_periods().await };
+            let _ = self.live.runtime.spawn(update).await;
+        }
+        self.cluster.is_retired()
+    }
+
+    /// Keeps a server's `wait_timeout` from closing a connection that the session holds, while the
+    /// client only sends pings or uses other shards.
+    async fn keep_connections_alive(&mut self) -> Result<(), CommandError> {
+        self.kept_alive_at = Instant::now();
+        for held in self.held.values_mut() {
+            if (held.branch.is_some() || held.pin.is_some())
+                && held.backend.is_ready()
+                && let Err(lost @ BackendError::Lost { .. }) =
+                    held.backend.run_control(&["DO 0"]).await
+            {
+                return Err(CommandError::Fatal(lost.to_client_error()));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn adopt_configuration(&mut self) -> Result<(), ServerError> {

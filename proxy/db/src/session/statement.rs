@@ -170,11 +170,9 @@ impl Session {
         }
 
         let plan = self.plan_statement(sql, parameters.unwrap_or_default());
-        // DDL must reach all periods, also those that the open transaction has not used so far.
-        if self.cluster.is_retired()
-            && plan
-                .as_ref()
-                .is_ok_and(|plan| plan.access == Access::Define)
+        if let Ok(plan) = &plan
+            && plan.access == Access::Define
+            && Box::pin(self.lacks_periods(plan)).await
         {
             self.adopt_configuration().map_err(CommandError::Fatal)?;
             self.choose_database(sql)?;

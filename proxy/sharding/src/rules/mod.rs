@@ -15,7 +15,7 @@ use crate::Schema;
 use crate::algorithm::{Algorithm, NamingScheme};
 use crate::protection::Protection;
 pub(crate) use alternative_keys::AlternativeKey;
-pub use periods::{NewTable, PeriodOutlook, PeriodPlan, TableState};
+pub use periods::{NewTable, PeriodOutlook, PeriodPlan, TableState, TableStates};
 
 /// An error or warning about a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //!
 //! Times are local, as the keys are, and are passed as text such as `2027-01-04 21:30:00`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use jiff::SignedDuration;
@@ -13,7 +13,7 @@ use super::{DataNode, Rules, ShardedTable, Strategy};
 use crate::algorithm::{Algorithm, Interval, Period};
 use crate::{Planner, Schema};
 
-/// Maximum value of `createAhead`, and maximum number of periods that are added at a time.
+/// Maximum value of `createAhead`, and maximum number of periods that are created at a time.
 const PERIODS_MAX: usize = 400;
 /// The remaining time at which the tables are running out, unless a period is shorter than twice
 /// this time.
@@ -51,7 +51,7 @@ pub struct PeriodPlan {
     /// Name of the logical table.
     pub table: String,
     /// The start of the last period up to which all physical tables are ready, also those of the
-    /// bound tables. Pass it to [`Rules::extend_periods`].
+    /// bound tables, or of a later one that has rows. Pass it to [`Rules::extend_periods`].
     pub ready_until: String,
     /// The physical tables that are not ready.
     pub pending: Vec<NewTable>,
@@ -72,13 +72,22 @@ pub struct NewTable {
     pub state: TableState,
 }
 
-/// The reason why a [`NewTable`] is not ready.
+/// The state of a [`NewTable`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableState {
     Missing,
-    /// The table exists, but has other columns than its template.
+    /// The table exists, and has not been inspected.
+    Unchecked,
+    /// The table is empty, and has another definition than its template.
     Different,
+    /// The table is empty, and has the definition of its template.
+    Ready,
+    /// The table or a later one has rows, which the rules must not hide.
+    InUse,
 }
+
+/// The states of the existing tables that the rules lack, by data source and name.
+pub type TableStates = HashMap<(Arc<str>, Arc<str>), TableState>;
 
 impl DataNode {
     /// Returns the node of another period that corresponds to this node of `own`.
@@ -187,6 +196,15 @@ impl Rules {
     }
 }
 
+/// How far the physical tables of one logical table reach.
+struct Progress {
+    /// The start of the last period up to which all tables are ready.
+    ready_until: DateTime,
+    /// The start of the last period that has rows.
+    used_until: DateTime,
+    pending: Vec<NewTable>,
+}
+
 /// A table's periods, together with the physical tables that exist.
 struct StoredPeriods<'a> {
     table: &'a ShardedTable,
@@ -196,15 +214,6 @@ struct StoredPeriods<'a> {
 }
 
 impl StoredPeriods<'_> {
-    /// Returns the name, type and nullability of each column, if the physical table exists.
-    fn columns(&self, node: &DataNode) -> Option<Vec<(&str, &str, bool)>> {
-        let source = &self.rules.sources[node.source];
-        let columns = self.schema.table(source, &node.table)?.columns.iter();
-        let described =
-            columns.map(|column| (&*column.name, &*column.sql_type, column.is_nullable));
-        Some(described.collect())
-    }
-
     fn exists(&self, node: &DataNode) -> bool {
         let source = &self.rules.sources[node.source];
         self.schema.table(source, &node.table).is_some()
@@ -247,8 +256,7 @@ impl StoredPeriods<'_> {
         })
     }
 
-    /// Returns the start of the last period that is ready, and the tables that are not.
-    fn plan(&self, now: DateTime) -> Option<(DateTime, Vec<NewTable>)> {
+    fn plan(&self, now: DateTime, states: &TableStates) -> Option<Progress> {
         let ahead = usize::from(self.table.create_ahead?);
         let last = self.table.last_period()?;
         let wanted = self.interval.periods_from(now).take(ahead + 1).last();
@@ -257,20 +265,24 @@ impl StoredPeriods<'_> {
             let mut nodes = self.table.nodes_of(&last);
             nodes.any(|node| self.exists(&node.for_period(&last, period)))
         };
-        let periods: Vec<Period> = self
-            .interval
-            .periods_from(now.min(last.start))
-            .take_while(|period| {
-                wanted.as_ref().is_some_and(|end| period.start <= end.start) || is_stored(period)
-            })
-            .take(PERIODS_MAX + 1)
-            .collect();
+        let mut missing_count = 0;
+        // A suffix without the year repeats.
+        let mut suffixes = HashSet::new();
+        let is_relevant = |period: &Period| {
+            let is_missing = !is_stored(period);
+            missing_count += usize::from(is_missing);
+            let is_wanted = wanted.as_ref().is_some_and(|end| period.start <= end.start);
+            suffixes.insert(period.suffix.clone())
+                && (!is_missing || is_wanted && missing_count <= PERIODS_MAX)
+        };
+        let periods = self.interval.periods_from(now.min(last.start));
+        let periods: Vec<Period> = periods.take_while(is_relevant).collect();
 
         let mut extended = self.table.clone();
         extended.extend_periods(periods.last().map_or(last.start, |period| period.start));
 
         let current = self.interval.periods_from(now).next();
-        let mut ready_until = last.start;
+        let (mut ready_until, mut used_until) = (last.start, last.start);
         let mut is_ready_so_far = true;
         let mut pending = Vec::new();
         for period in &periods {
@@ -282,30 +294,57 @@ impl StoredPeriods<'_> {
 
             let count_before = pending.len();
             let nodes = extended.nodes_of(period);
-            pending.extend(nodes.filter_map(|node| self.pending_table(node, period, is_listed)));
+            for table in nodes.filter_map(|node| self.new_table(node, period, states)) {
+                match table.state {
+                    TableState::InUse => used_until = used_until.max(period.start),
+                    TableState::Ready => {}
+                    TableState::Unchecked | TableState::Different if is_listed => {}
+                    _ => pending.push(table),
+                }
+            }
             is_ready_so_far &= is_listed || pending.len() == count_before;
             if is_ready_so_far {
                 ready_until = ready_until.max(period.start);
             }
         }
-        Some((ready_until, pending))
+
+        // The later periods wait until the last one with rows has become the template.
+        if used_until > last.start {
+            let used = periods
+                .iter()
+                .take_while(|period| period.start <= used_until);
+            let suffixes: HashSet<&String> = used.map(|period| &period.suffix).collect();
+            pending.retain(|table| suffixes.contains(&table.suffix));
+            ready_until = used_until;
+        }
+        Some(Progress {
+            ready_until,
+            used_until,
+            pending,
+        })
     }
 
-    /// Returns `None` if a physical table is ready. Without a template, the logical table does not
-    /// exist yet, and its CREATE TABLE will create all physical ones.
-    fn pending_table(&self, node: &DataNode, period: &Period, is_listed: bool) -> Option<NewTable> {
+    /// Returns `None` without a template. The logical table then does not exist yet, and its CREATE
+    /// TABLE will create all physical ones.
+    fn new_table(
+        &self,
+        node: &DataNode,
+        period: &Period,
+        states: &TableStates,
+    ) -> Option<NewTable> {
         let prefix = node.table.strip_suffix(&period.suffix)?;
         let template = self.table.nodes.iter().rfind(|other| {
             other.source == node.source && other.table.starts_with(prefix) && self.exists(other)
         })?;
 
-        let state = match self.columns(node) {
-            None => TableState::Missing,
-            columns if !is_listed && columns != self.columns(template) => TableState::Different,
-            Some(_) => return None,
+        let source = self.rules.sources[node.source].clone();
+        let state = match states.get(&(source.clone(), node.table.clone())) {
+            _ if !self.exists(node) => TableState::Missing,
+            Some(state) => *state,
+            None => TableState::Unchecked,
         };
         Some(NewTable {
-            source: self.rules.sources[node.source].clone(),
+            source,
             name: node.table.clone(),
             template: template.table.clone(),
             suffix: period.suffix.clone(),
@@ -350,23 +389,27 @@ impl Planner {
     }
 
     /// Returns the periods that the tables with `createAhead` should have.
-    pub fn period_plans(&self, now: &str) -> Vec<PeriodPlan> {
+    pub fn period_plans(&self, now: &str, states: &TableStates) -> Vec<PeriodPlan> {
         let plans = self.visit_periods(now, |periods, now| {
-            let (ready_until, pending) = periods.plan(now)?;
             let table = periods.table;
-            Some((table.binding, table.name.clone(), ready_until, pending))
+            Some((
+                table.binding,
+                table.name.clone(),
+                periods.plan(now, states)?,
+            ))
         });
 
         let group_end = |binding: usize| {
             let group = plans.iter().filter(|(other, ..)| *other == binding);
-            group.map(|(_, _, ready_until, _)| *ready_until).min()
+            let ready_until = group.clone().map(|(.., other)| other.ready_until).min();
+            ready_until.max(group.map(|(.., other)| other.used_until).max())
         };
         plans
             .iter()
-            .map(|(binding, table, ready_until, pending)| PeriodPlan {
+            .map(|(binding, table, progress)| PeriodPlan {
                 table: table.clone(),
-                ready_until: format_time(group_end(*binding).unwrap_or(*ready_until)),
-                pending: pending.clone(),
+                ready_until: format_time(group_end(*binding).unwrap_or(progress.ready_until)),
+                pending: progress.pending.clone(),
             })
             .collect()
     }
