@@ -43,7 +43,9 @@ mod settings;
 mod start_banner;
 mod transport;
 
-pub use backup::scheduled::{BackupDirectory, KeyFileReader, RestorePlan};
+pub use backup::scheduled::{
+    BackupDirectory, DirectoryAccess, DirectorySummary, KeyFileReader, RestorePlan,
+};
 pub use diwan_service_role::settings::ConfigError;
 pub use roles::{
     ROLES, after_restore, after_restored_file, all_logs, external_logs, machine_with_files,

@@ -294,7 +294,7 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let settings = Settings::from_text(&Default::default(), "").unwrap();
         let audit = Audit::new(
-            data.path(),
+            crate::audit::AuditStore::new(data.path(), String::new(), false),
             settings.admin,
             crate::clock::create_node_clock(&settings.clock),
         );

@@ -222,6 +222,12 @@ async fn metrics_text(admin: &Admin, format: Format) -> Result<String, ApiError>
     admin.monitor.read_metrics(&readings);
     admin.pages.read_metrics(&readings);
 
+    readings.add(
+        "diwan_audit_uncollected_total",
+        "Lines of the audit log that standard output did not accept in time, with log.audit_to_stdout",
+        &[],
+        admin.audit.store.uncollected_lines() as f64,
+    );
     if let Some(backups) = &admin.scheduled_backups {
         backups.read_metrics(&readings);
     }

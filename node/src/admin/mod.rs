@@ -44,7 +44,7 @@ use diwan_wire_admin::server::{ApiRequest, ApiRouter, BindAxum as _, Reply};
 use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
-use crate::audit::{Audit, audit_admin_requests};
+use crate::audit::{Audit, AuditCopier, audit_admin_requests};
 use crate::backup::BackupSources;
 use crate::backup::pause::{Pause, ResumeError};
 use crate::backup::scheduled::ScheduledBackups;
@@ -78,6 +78,7 @@ pub(crate) struct Admin {
     pub(crate) transport: Transport,
     pub(crate) ports: Arc<crate::role_ports::RolePorts>,
     pub(crate) audit: Audit,
+    pub(crate) audit_copier: AuditCopier,
     pub(crate) pages: Arc<PageCounts>,
     pub(crate) process: Arc<nodes::ProcessInfo>,
     pub(crate) users: Authenticator,
@@ -218,7 +219,7 @@ impl Admin {
         let running = self.roles.iter().filter_map(|role| role.running.get());
         let role_problems = running.flat_map(|role| role.problems()).collect();
 
-        match (&self.logs, self.external_logs().await) {
+        let mut status = match (&self.logs, self.external_logs().await) {
             (Some(logs), Some(statuses)) => cluster::external_store_status(
                 node,
                 monitor,
@@ -227,7 +228,12 @@ impl Admin {
                 role_problems,
             ),
             _ => cluster::collect_cluster_status(node, monitor, meta_group, role_problems).await,
+        };
+
+        if let Some(backups) = &self.scheduled_backups {
+            backups.describe_in(&mut status);
         }
+        status
     }
 
     /// Returns the status of each log, if the logs are in etcd or PostgreSQL.

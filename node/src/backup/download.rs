@@ -78,7 +78,7 @@ impl BackupSources {
         let thread = std::thread::Builder::new().name("backup".to_owned());
         let spawn_result = thread.spawn(move || {
             let written = files.and_then(|files| {
-                source.files = files;
+                source.files = [self.audit.files_for_backup(), files].concat();
 
                 let chunks = ChunkWriter {
                     out: sender.clone(),

@@ -17,6 +17,7 @@ use diwan_storage_backup::{Head, Source};
 use diwan_storage_runtime::{NodeClock, NodeHandle};
 use parking_lot::Mutex;
 
+use crate::audit::AuditStore;
 use crate::settings::restored::TIER_KEY;
 
 /// Size of the chunks in which a backup is passed to its receiver.
@@ -54,6 +55,7 @@ pub(crate) struct BackupSources {
     pub(crate) name: String,
     pub(crate) data: PathBuf,
     pub(crate) archives: Archives,
+    pub(crate) audit: Arc<AuditStore>,
     /// Name of the external log store, if the node uses one.
     pub(crate) engine: Option<String>,
     pub(crate) version: &'static str,
@@ -70,7 +72,7 @@ impl BackupSources {
         value.as_str().map(str::to_owned)
     }
 
-    /// Describes a backup that starts now, without traces and tiered segments. Returns `None` if
+    /// Describes a backup that starts now, without files and tiered segments. Returns `None` if
     /// the node has stopped.
     async fn describe_backup(&self) -> Option<Source> {
         let groups = self.node.ask_each(|node| node.groups()).await?;

@@ -179,6 +179,7 @@ pub(crate) async fn collect_cluster_status(
         groups: rows,
         zones,
         standbys: (!standbys.is_empty()).then_some(standbys),
+        ..ClusterStatus::default()
     }
 }
 
@@ -343,12 +344,10 @@ pub(crate) fn external_store_status(
 
     ClusterStatus {
         verdict: format!("Tolerates the failure of all nodes but one: the logs are in {engine}"),
-        cluster_id: None,
         may_fail,
         troubles: problems,
         nodes: nodes.collect(),
         groups: groups.collect(),
-        zones: None,
-        standbys: None,
+        ..ClusterStatus::default()
     }
 }

@@ -10,7 +10,7 @@ use super::replication::Replication;
 use super::{ServeError, io_error};
 use crate::admin::nodes::ProcessInfo;
 use crate::admin::{self, Admin, RoleState};
-use crate::audit::Audit;
+use crate::audit::{Audit, AuditCopier, AuditStore};
 use crate::backup::BackupSources;
 use crate::backup::pause::{self, LeadershipGate, Pause};
 use crate::backup::scheduled::{BackupSettings, LogHold, ScheduledBackups};
@@ -50,7 +50,12 @@ impl LocalState {
         version: &'static str,
     ) -> Self {
         let clock = clock::create_node_clock(&settings.clock);
-        let audit = Audit::new(&settings.data, settings.admin, clock.clone());
+        let audit_store = AuditStore::new(
+            &settings.data,
+            settings.node.to_string(),
+            settings.log.audit_to_stdout,
+        );
+        let audit = Audit::new(audit_store, settings.admin, clock.clone());
         let is_new = diwan_storage_runtime::node_of(&settings.data).is_none();
         let has_uploads = settings
             .backup
@@ -147,6 +152,13 @@ pub(super) async fn start_services(
         "started"
     );
 
+    let audit_copier = AuditCopier {
+        store: local.audit.store.clone(),
+        node: node.clone(),
+        monitor: monitor.clone(),
+    };
+    audit_copier.clone().start();
+
     let backups = backup_sources(settings, &local, node);
     let scheduled_backups = ScheduledBackups::start(
         settings,
@@ -176,6 +188,7 @@ pub(super) async fn start_services(
         transport: settings.transport.clone(),
         ports: local.ports,
         audit: local.audit,
+        audit_copier,
         pages: Arc::default(),
         process: local.process,
         users: role_node.users.clone(),
@@ -198,7 +211,7 @@ fn serve_node_port(settings: &Settings, local: &LocalState, node: &NodeHandle) {
     let own_address = SocketAddr::new(host, settings.node.port());
     let audit = local
         .audit
-        .for_listener(settings.listen.unwrap_or(own_address));
+        .for_node_port(settings.listen.unwrap_or(own_address));
     let record_change = audit.change_recorder("raft");
     node.on_change(move |client, change, is_done| record_change(client, None, change, is_done));
 }
@@ -258,6 +271,7 @@ fn backup_sources(settings: &Settings, local: &LocalState, node: &NodeHandle) ->
         name: settings.node.to_string(),
         data: local.storage.data.clone(),
         archives: local.storage.archives.clone(),
+        audit: local.audit.store.clone(),
         engine: settings
             .external_store_address
             .as_ref()

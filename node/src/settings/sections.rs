@@ -151,6 +151,8 @@ section! { Log {
     level: String = "info".to_owned(),
     /// log format: text or json
     format: Format = Format::Text,
+    /// also write this node's audit log to standard output, as JSON lines for a collector
+    audit_to_stdout: bool = false,
 } }
 
 section! { Raft {
@@ -217,6 +219,9 @@ section! { Backup {
     /// time between two uploads of the new log entries, for `diwan restore --until`; 0 disables
     /// them
     upload_interval_seconds: u64 = 15,
+    /// time between two checks that the destination can be restored, each of which reads a backup
+    /// and its uploads
+    verify_interval_minutes: u64 = 24 * 60,
     /// file with the age keys that encrypt scheduled backups and uploads; the first key is used
     key_file: Option<PathBuf> = None,
 } }

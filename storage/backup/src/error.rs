@@ -91,6 +91,9 @@ pub enum BackupError {
         /// Index of the last entry before the upload.
         index: u64,
     },
+    /// The upload with this name is not the one after which a later upload was written.
+    #[error("it follows another {0} than this directory has, so it is from another history")]
+    BrokenChain(String),
     /// A state machine has rejected its snapshot or an entry.
     #[error("a log cannot be replayed: {0}")]
     Replay(io::Error),
@@ -117,6 +120,16 @@ impl BackupError {
         Self::Malformed {
             at: offset,
             what: description.to_owned(),
+        }
+    }
+
+    /// Returns whether a store or a disk has failed, so that the error says nothing about the files.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Io(error) => error.kind() != io::ErrorKind::NotFound,
+            Self::ObjectStore(_) => true,
+            Self::InFile { error, .. } => error.is_transient(),
+            _ => false,
         }
     }
 

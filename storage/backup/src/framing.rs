@@ -58,7 +58,7 @@ impl<W: Write> PartWriter<W> {
 
 /// Reader of a backup stream.
 pub(crate) struct PartReader<R> {
-    input: R,
+    pub(crate) input: R,
     sum: u32,
     pub(crate) offset: u64,
 }

@@ -9,7 +9,7 @@ use diwan_storage_raft::LogId;
 use crate::error::BackupError;
 use crate::format::{Entry, Head, Log, Part, Total};
 use crate::framing::{PartWriter, VERSION_2};
-use crate::roll_forward::{RollForward, Until};
+use crate::roll_forward::{LogEnd, RollForward, Until};
 use crate::shared::{FileStore, SharedFile, SharedFiles};
 use crate::upload::{Mark, Origin, UploadHead};
 
@@ -49,7 +49,7 @@ fn read_as_backup_and_upload(data: &[u8]) {
     let store = UniformStore(data);
     let _ = crate::verify_backup(data, |_| None, SharedFiles::In(&store));
 
-    let ends = [(LOG.to_owned(), LogId::default())].into();
+    let ends = [(LOG.to_owned(), LogEnd::default())].into();
     let mut logs = RollForward::new(Origin::default(), ends, Until::Time(1));
     let _ = logs.read_upload(&store, "upload", |_, _| Ok::<(), BackupError>(()));
 }

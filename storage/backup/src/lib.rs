@@ -14,9 +14,12 @@
 //!   them. A self-contained backup includes them as files instead.
 //! - A scheduled backup refers to its attachments, which are [shared](SharedFile) with the other
 //!   backups in its directory. [Uploads](write_upload) continue its logs up to a chosen moment.
+//!   Each upload has the hash of the one before it, so two histories of a cluster cannot mix.
 //! - Each of these files can be encrypted as a whole ([`Keys`]).
 
 mod attachments;
+mod digest;
+mod download_cache;
 mod encryption;
 mod error;
 mod format;
@@ -29,17 +32,24 @@ mod roll_forward;
 mod settings;
 mod shared;
 mod upload;
+mod upload_reader;
 mod write;
 
 pub use attachments::MachineFactory;
+pub use download_cache::DownloadCache;
 pub use encryption::{EncryptingWriter, Keys, read_decrypted, write_encrypted};
 pub use error::BackupError;
 pub use format::{Head, Total, decode_records, encode_records};
 pub use objects::{ObjectCheck, ObjectStoreError, ObjectsByLog, check_objects};
-pub use read::{read_head, verify_backup};
-pub use restore::{PAUSED_TAG, RestoreError, RestoreOptions, Restored, restore_backup};
+pub use read::{read_head, verify_backup, verify_until};
+pub use restore::{
+    AUDIT_DIRECTORY, PAUSED_TAG, RestoreError, RestoreOptions, Restored, restore_backup,
+};
 pub use roll_forward::{Until, Uploads};
 pub use settings::{SETTINGS_FILE, restored_settings};
 pub use shared::{FileStore, SHARED_DIRECTORY, SharedFile, SharedFileState, SharedFiles};
-pub use upload::{LogIndexes, Mark, Origin, UploadHead, UploadId, UploadedLog, write_upload};
+pub use upload::{
+    LogIndexes, Mark, Origin, UploadHead, UploadId, UploadLink, UploadedLog, write_upload,
+};
+pub use upload_reader::{compare_upload, read_upload_head};
 pub use write::{Sharing, Source, write};

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use diwan_storage_log::RequiredObject;
-use diwan_storage_objects::{Bucket, Location, LocationError};
+use diwan_storage_objects::{Bucket, BucketOptions, Location, LocationError};
 use serde::{Deserialize, Serialize};
 
 use crate::error::BackupError;
 use crate::format::{Head, Total};
+
+const TIER_RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 /// The stored form of a [`RequiredObject`].
 #[derive(Serialize, Deserialize)]
@@ -83,12 +86,21 @@ pub fn check_objects(
     }
 }
 
+/// Opens the objects of a log with a client that outlasts the throttling of their store.
+pub(crate) fn open_tier(directory: Location) -> io::Result<Bucket> {
+    let options = BucketOptions {
+        retry_period: TIER_RETRY_PERIOD,
+        ..BucketOptions::default()
+    };
+    Bucket::open_with(directory, options)
+}
+
 /// Lists the directory, which takes one request per thousand objects instead of one for each.
 fn find_defects(directory: &Location, objects: &BTreeMap<String, u64>) -> io::Result<Vec<String>> {
     let mut unseen = objects.clone();
     let mut defects = Vec::new();
 
-    for listed in Bucket::open(directory.clone())?.list("") {
+    for listed in open_tier(directory.clone())?.list("") {
         let listed = listed?;
         let expected_bytes = unseen.remove(&listed.name);
         if let Some(expected_bytes) = expected_bytes.filter(|bytes| *bytes != listed.bytes) {

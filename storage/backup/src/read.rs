@@ -2,10 +2,13 @@
 
 use std::io::Read;
 
+use diwan_storage_raft::LogId;
+
 use crate::attachments::{AttachmentCheck, MachineFactory};
 use crate::error::BackupError;
 use crate::format::{Entry, Head, Log, Part, Total};
 use crate::framing::PartReader;
+use crate::roll_forward::{LogEnd, LogEnds, UploadSink, Uploads, continue_backup};
 use crate::shared::{SharedFile, SharedFileState, SharedFiles};
 
 /// Consumer of the content of a backup.
@@ -36,6 +39,7 @@ pub(crate) struct ReadBackup<S> {
     pub(crate) sink: S,
     pub(crate) head: Head,
     pub(crate) total: Total,
+    pub(crate) ends: LogEnds,
     /// The caller must finish this check, which completes `total`.
     pub(crate) attachments: AttachmentCheck,
 }
@@ -74,6 +78,8 @@ pub(crate) fn read_backup<S: Sink>(
     // Index of the last entry read from the current log, and the index at which that log must end.
     let mut log_progress = None::<(u64, u64)>;
     let mut in_file = false;
+    let mut ends = LogEnds::new();
+    let mut log_name = String::new();
     let mut attachments = AttachmentCheck::new(
         options.machines,
         head.is_self_contained,
@@ -107,6 +113,11 @@ pub(crate) fn read_backup<S: Sink>(
                 in_file = false;
                 log_progress = Some((log.after.0, log.last.0));
                 sink.begin_log(&log)?;
+
+                let (index, term) = log.last;
+                let id = LogId { term, index };
+                ends.insert(log.name.clone(), LogEnd { id, command: None });
+                log_name = log.name;
             }
             Part::State(data) if log_progress.is_some() => sink.write_state(&data)?,
             Part::Entries(batch) => {
@@ -119,6 +130,7 @@ pub(crate) fn read_backup<S: Sink>(
                     }
                     *read_index += 1;
                 }
+                ends.extend(batch.last().map(|last| (log_name.clone(), last.into())));
                 sink.write_entries(batch)?;
             }
             Part::Ended(records) if log_progress.is_some() => sink.write_records(records)?,
@@ -138,6 +150,7 @@ pub(crate) fn read_backup<S: Sink>(
                     sink,
                     head,
                     total,
+                    ends,
                     attachments,
                 });
             }
@@ -193,6 +206,17 @@ impl Sink for DiscardSink {
     }
 }
 
+impl UploadSink for DiscardSink {
+    type Error = BackupError;
+
+    fn append_entries(&mut self, _: &str, _: Vec<Entry>) -> Result<(), BackupError> {
+        Ok(())
+    }
+    fn append_audit_lines(&mut self, _: Vec<String>) -> Result<(), BackupError> {
+        Ok(())
+    }
+}
+
 /// Reads a whole backup and verifies all checksums, and that it has each file that its logs need.
 /// [`check_objects`](crate::check_objects) completes the verification.
 ///
@@ -204,21 +228,62 @@ pub fn verify_backup(
     machines: MachineFactory,
     shared_files: SharedFiles<'_>,
 ) -> Result<(Head, Total), BackupError> {
+    let (head, total, _) = verify(input, machines, shared_files, None)?;
+    Ok((head, total))
+}
+
+/// Like [`verify_backup`], but also reads the uploads as a restore does. The last value is the time
+/// that the restore would [reach](crate::Restored::reached_ms).
+///
+/// # Errors
+///
+/// Fails if the restore would fail because of these files.
+pub fn verify_until(
+    input: impl Read,
+    machines: MachineFactory,
+    uploads: Uploads<'_>,
+) -> Result<(Head, Total, Option<u64>), BackupError> {
+    verify(
+        input,
+        machines,
+        SharedFiles::In(uploads.store),
+        Some(uploads),
+    )
+}
+
+fn verify(
+    input: impl Read,
+    machines: MachineFactory,
+    shared_files: SharedFiles<'_>,
+    uploads: Option<Uploads<'_>>,
+) -> Result<(Head, Total, Option<u64>), BackupError> {
     let options = ReadOptions {
         machines,
         shared_files,
-        will_be_continued: false,
+        will_be_continued: uploads.is_some(),
     };
     let ReadBackup {
+        mut sink,
         head,
         mut total,
-        attachments,
-        ..
+        ends,
+        mut attachments,
     } = read_backup(input, &options, |_| Ok(DiscardSink))?;
 
+    let reached_ms = uploads
+        .map(|uploads| {
+            continue_backup(
+                (&head, &mut total),
+                ends,
+                &mut attachments,
+                uploads,
+                &mut sink,
+            )
+        })
+        .transpose()?;
     attachments.finish(&mut total)?;
     if !total.defects.is_empty() {
         return Err(BackupError::Incomplete(total.defects));
     }
-    Ok((head, total))
+    Ok((head, total, reached_ms))
 }

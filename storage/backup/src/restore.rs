@@ -14,21 +14,27 @@ use diwan_storage_objects::Location;
 use diwan_storage_raft::{Configuration, Entry as RaftEntry, LogId, Payload, PeerId, SnapshotMeta};
 use diwan_storage_runtime::{NewSnapshot, StartError, Stopped, is_half_copied};
 
-use crate::attachments::{AttachmentCheck, MachineFactory};
+use crate::attachments::MachineFactory;
+use crate::download_cache::DownloadCache;
 use crate::error::BackupError;
 use crate::format::{Entry, Head, Log, Total};
 use crate::objects::{ObjectCheck, check_objects};
 use crate::read::{ReadBackup, ReadOptions, Sink, read_backup};
-use crate::roll_forward::{RollForward, Uploads};
+use crate::roll_forward::{UploadSink, Uploads, continue_backup};
 use crate::shared::SharedFiles;
 
 /// The end of the name of a cluster that starts [paused](RestoreOptions::is_paused).
 pub const PAUSED_TAG: &str = "-paused";
+/// The directory in which a restore leaves the lines of the audit log, for the node to import in
+/// the order of the files' names. It is relative to the data directory.
+pub const AUDIT_DIRECTORY: &str = "audit/restored";
+/// The file with the audit lines of the uploads. It sorts after the numbered files of the backup.
+const UPLOADED_AUDIT_FILE: &str = "uploads.jsonl";
 /// Maximum number of records queued in an archive between two syncs.
 const RECORDS_PER_SYNC_MAX: usize = 4_096;
 
 /// Error from a restore. A node does not start from a partially restored directory, and a new
-/// attempt starts from scratch.
+/// attempt keeps only the [downloads](DownloadCache).
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The backup is unreadable or corrupt.
@@ -117,6 +123,7 @@ pub fn restore_backup(
         sink: mut restoring,
         head,
         mut total,
+        ends,
         mut attachments,
     } = read_backup(input, &read_options, create_sink)?;
     restoring.end_log()?;
@@ -124,8 +131,17 @@ pub fn restore_backup(
 
     let reached_ms = options
         .uploads
-        .map(|uploads| restoring.roll_forward(&head, uploads, &mut attachments, &mut total))
+        .map(|uploads| {
+            continue_backup(
+                (&head, &mut total),
+                ends,
+                &mut attachments,
+                uploads,
+                &mut restoring,
+            )
+        })
         .transpose()?;
+    restoring.end_file()?;
     attachments.finish(&mut total)?;
 
     let objects = match check_objects(&head, &total, options.object_store) {
@@ -149,6 +165,7 @@ pub fn restore_backup(
         restoring.append_last_entries(log)?;
     }
     restoring.stopped.finish()?;
+    DownloadCache::delete(path);
     Ok(Restored {
         node: restoring.node,
         head,
@@ -212,7 +229,7 @@ impl RestoreSink {
         let mut stopped = Stopped::begin(path, &node)?;
         stopped.begin_tagged_cluster(if options.is_paused { PAUSED_TAG } else { "" })?;
         // Remove what an unfinished copy has left outside the logs.
-        for leftover in ["archive", "observe"].map(|name| path.join(name)) {
+        for leftover in ["archive", "audit", "observe"].map(|name| path.join(name)) {
             if leftover.exists() {
                 fs::remove_dir_all(&leftover).map_err(io_error)?;
             }
@@ -260,52 +277,6 @@ impl RestoreSink {
             self.logs.insert(log.name.clone(), log);
         }
         Ok(())
-    }
-
-    /// Appends the uploaded entries to the logs, and returns the time that they reach.
-    fn roll_forward(
-        &mut self,
-        head: &Head,
-        uploads: Uploads<'_>,
-        attachments: &mut AttachmentCheck,
-        total: &mut Total,
-    ) -> Result<u64, RestoreError> {
-        let ends = self.logs.iter().map(|(name, log)| {
-            let (index, term) = log.last;
-            (name.clone(), LogId { term, index })
-        });
-        let origin = head.origin.clone().unwrap_or_default();
-        let mut progress = RollForward::new(origin, ends.collect(), uploads.until);
-
-        for name in uploads.names {
-            progress.read_upload(uploads.store, name, |log, entries| {
-                attachments.observe_later_entries(log, &entries)?;
-                total.entries += entries.len() as u64;
-                self.append_uploaded_entries(log, entries)
-            })?;
-        }
-
-        let last_indexes = self.logs.values().map(|log| (log.name.clone(), log.last.0));
-        total.logs = last_indexes.collect();
-        Ok(progress.reached_ms())
-    }
-
-    fn append_uploaded_entries(
-        &mut self,
-        name: &str,
-        entries: Vec<Entry>,
-    ) -> Result<(), RestoreError> {
-        let Some((log, last)) = self.logs.get_mut(name).zip(entries.last()) else {
-            return Ok(());
-        };
-        log.last = (last.id.index, last.id.term);
-
-        // A node's term must be at least that of its last entry.
-        if last.id.term > log.term {
-            log.term = last.id.term;
-            self.stopped.begin_log(name, log.term, LogId::default())?;
-        }
-        Ok(self.stopped.append(name, to_raft_entries(entries))?)
     }
 
     /// Appends the commands for a log's included objects, its last command, and a configuration
@@ -451,5 +422,31 @@ impl Sink for RestoreSink {
             .as_mut()
             .map_or(Ok(()), |file| file.write_all(data));
         written.map_err(self.io_error_mapper())
+    }
+}
+
+impl UploadSink for RestoreSink {
+    type Error = RestoreError;
+
+    fn append_entries(&mut self, name: &str, entries: Vec<Entry>) -> Result<(), RestoreError> {
+        let Some((log, last)) = self.logs.get_mut(name).zip(entries.last()) else {
+            return Ok(());
+        };
+        log.last = (last.id.index, last.id.term);
+
+        // A node's term must be at least that of its last entry.
+        if last.id.term > log.term {
+            log.term = last.id.term;
+            self.stopped.begin_log(name, log.term, LogId::default())?;
+        }
+        Ok(self.stopped.append(name, to_raft_entries(entries))?)
+    }
+
+    fn append_audit_lines(&mut self, lines: Vec<String>) -> Result<(), RestoreError> {
+        if self.file.is_none() && !lines.is_empty() {
+            self.begin_file(&format!("{AUDIT_DIRECTORY}/{UPLOADED_AUDIT_FILE}"))?;
+        }
+        let content = String::from_iter(lines.iter().flat_map(|line| [line, "\n"]));
+        self.write_file_data(content.as_bytes())
     }
 }

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
+use bytes::Bytes;
 use diwan_storage_raft::LogId;
 
+use crate::attachments::AttachmentCheck;
 use crate::error::BackupError;
-use crate::format::{Entry, Log, Part};
-use crate::framing::PartReader;
+use crate::format::{Entry, Head, Total};
 use crate::shared::FileStore;
 use crate::upload::{Mark, Origin, UploadHead};
+use crate::upload_reader::UploadReader;
 
 /// The moment to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +43,70 @@ pub struct Uploads<'a> {
     pub until: Until,
 }
 
+/// The last entry of a log.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LogEnd {
+    pub(crate) id: LogId,
+    /// The entry's command, if it has one and is not part of a snapshot.
+    pub(crate) command: Option<Bytes>,
+}
+
+impl From<&Entry> for LogEnd {
+    fn from(entry: &Entry) -> Self {
+        Self {
+            id: entry.id,
+            command: entry.command.clone(),
+        }
+    }
+}
+
+/// The last entry of each log, by the name of the log.
+pub(crate) type LogEnds = BTreeMap<String, LogEnd>;
+
+/// Consumer of the content of uploads.
+pub(crate) trait UploadSink {
+    type Error: From<BackupError>;
+
+    fn append_entries(&mut self, log: &str, entries: Vec<Entry>) -> Result<(), Self::Error>;
+    fn append_audit_lines(&mut self, lines: Vec<String>) -> Result<(), Self::Error>;
+}
+
+/// Continues a backup that has been read, and returns the time that its logs reach.
+pub(crate) fn continue_backup<S: UploadSink>(
+    (head, total): (&Head, &mut Total),
+    ends: LogEnds,
+    attachments: &mut AttachmentCheck,
+    uploads: Uploads<'_>,
+    sink: &mut S,
+) -> Result<u64, S::Error> {
+    let origin = head.origin.clone().unwrap_or_default();
+    let mut logs = RollForward::new(origin, ends, uploads.until);
+
+    for name in uploads.names {
+        let audit_lines = logs.read_upload(uploads.store, name, |log, entries| {
+            attachments.observe_later_entries(log, &entries)?;
+            total.entries += entries.len() as u64;
+            sink.append_entries(log, entries)
+        })?;
+        sink.append_audit_lines(audit_lines)?;
+    }
+
+    let last_indexes = logs
+        .ends
+        .iter()
+        .map(|(log, end)| (log.clone(), end.id.index));
+    total.logs = last_indexes.collect();
+    Ok(logs.reached_ms())
+}
+
 /// The state of the logs while uploads are appended to them.
 pub(crate) struct RollForward {
     cluster: String,
     until: Until,
     /// The last entry of each log so far.
-    ends: BTreeMap<String, LogId>,
+    ends: LogEnds,
+    /// The hash of each upload so far, by its name.
+    hashes: BTreeMap<String, String>,
     /// The newest mark that the logs include.
     mark: Mark,
     /// The first mark after `until`, once an upload has had one.
@@ -55,11 +115,12 @@ pub(crate) struct RollForward {
 
 impl RollForward {
     /// Starts at a backup whose logs end with `ends`.
-    pub(crate) fn new(origin: Origin, ends: BTreeMap<String, LogId>, until: Until) -> Self {
+    pub(crate) fn new(origin: Origin, ends: LogEnds, until: Until) -> Self {
         Self {
             cluster: origin.cluster,
             until,
             ends,
+            hashes: BTreeMap::new(),
             mark: origin.mark,
             next_mark: None,
         }
@@ -77,20 +138,22 @@ impl RollForward {
     }
 
     /// Verifies a whole upload, and passes its new entries up to the chosen moment to `append`.
-    /// The errors of the upload name it. Uploads after that moment are ignored.
+    /// Returns its audit lines up to that moment. The errors of the upload name it. Uploads after
+    /// that moment are ignored.
     pub(crate) fn read_upload<E: From<BackupError>>(
         &mut self,
         store: &dyn FileStore,
         name: &str,
         mut append: impl FnMut(&str, Vec<Entry>) -> Result<(), E>,
-    ) -> Result<(), E> {
+    ) -> Result<Vec<String>, E> {
         if self.next_mark.is_some() {
-            return Ok(());
+            return Ok(Vec::new());
         }
 
         let in_upload = |error: BackupError| error.in_file(name);
         let input = BufReader::new(store.open(name).map_err(in_upload)?);
         let mut reader = UploadReader::begin(input).map_err(in_upload)?;
+        self.check_link(&reader.head).map_err(in_upload)?;
         let target = self.choose_mark(&reader.head).map_err(in_upload)?;
 
         while let Some((log, mut entries)) = self.read_batch(&mut reader).map_err(in_upload)? {
@@ -98,7 +161,7 @@ impl RollForward {
             entries.retain(|entry| entry.id.index <= last_index);
 
             if let Some(last) = entries.last() {
-                self.ends.insert(log.clone(), last.id);
+                self.ends.insert(log.clone(), last.into());
                 append(&log, entries)?;
             }
         }
@@ -108,18 +171,40 @@ impl RollForward {
             if target
                 .indexes
                 .get(log)
-                .is_none_or(|index| *index > end.index)
+                .is_none_or(|index| *index > end.id.index)
             {
-                return Err(in_upload(discontinuity(log, *end)).into());
+                return Err(in_upload(discontinuity(log, end.id)).into());
             }
         }
 
         if target.started_ms >= self.mark.started_ms {
             self.mark = target;
         }
+        self.hashes.insert(name.to_owned(), reader.sha256());
         let mut marks = reader.head.marks.into_iter();
         self.next_mark = marks.find(|mark| !self.until.includes(mark.ended_ms));
-        Ok(())
+
+        let lines = reader.head.audit_lines.into_iter();
+        let included = lines.filter(|(time_ms, _)| self.until.includes(*time_ms));
+        Ok(included.map(|(_, line)| line).collect())
+    }
+
+    /// The upload before the first one is older than the backup, and is not read.
+    fn check_link(&self, head: &UploadHead) -> Result<(), BackupError> {
+        let Some(previous) = head.previous.as_ref() else {
+            return Ok(());
+        };
+
+        let is_linked = match self.hashes.get(&previous.name) {
+            Some(sha256) => *sha256 == previous.sha256,
+            // Two leaders can each have written the first upload.
+            None => self.hashes.keys().all(|name| *name > previous.name),
+        };
+        if is_linked {
+            Ok(())
+        } else {
+            Err(BackupError::BrokenChain(previous.name.clone()))
+        }
     }
 
     /// Returns the mark up to which an upload is appended. It is the current one if the upload
@@ -145,15 +230,21 @@ impl RollForward {
         let Some((log, after, mut entries)) = reader.read_entries()? else {
             return Ok(None);
         };
-        let Some(end) = self.ends.get(&log).copied() else {
+        let Some(LogEnd { id: end, command }) = self.ends.get(&log) else {
             return Err(discontinuity(&log, LogId::default()));
         };
 
-        // Equal terms at one index show that both histories are the same up to it.
+        // Two histories that have started from one disk can have the same terms, but a command
+        // includes its time.
         let is_gap = reader.log_start_index() > end.index;
         let mut ids = entries.iter().map(|entry| entry.id).chain([after]);
-        if is_gap || ids.any(|id| id.index == end.index && id.term != end.term) {
-            return Err(discontinuity(&log, end));
+        let has_other_term = ids.any(|id| id.index == end.index && id.term != end.term);
+        let has_other_command = command.is_some()
+            && entries
+                .iter()
+                .any(|entry| entry.id == *end && entry.command != *command);
+        if is_gap || has_other_term || has_other_command {
+            return Err(discontinuity(&log, *end));
         }
 
         entries.retain(|entry| entry.id.index > end.index);
@@ -168,78 +259,15 @@ fn discontinuity(log: &str, end: LogId) -> BackupError {
     }
 }
 
-/// Reads the parts of one upload, and checks that the entries of each log are consecutive.
-struct UploadReader<R> {
-    parts: PartReader<R>,
-    head: UploadHead,
-    /// The current log, and the last entry that was read from it.
-    current: Option<(Log, LogId)>,
-}
-
-impl<R: Read> UploadReader<R> {
-    fn begin(input: R) -> Result<Self, BackupError> {
-        let mut parts = PartReader::begin(input)?;
-        let Part::Upload(head) = parts.read_part()? else {
-            return Err(BackupError::malformed(0, "the file is not an upload"));
-        };
-
-        Ok(Self {
-            parts,
-            head,
-            current: None,
-        })
-    }
-
-    /// Returns the index of the entry after which the current log starts in this upload.
-    fn log_start_index(&self) -> u64 {
-        self.current.as_ref().map_or(0, |(log, _)| log.after.0)
-    }
-
-    /// Returns the name of a log, the entry before the next entries, and those entries. Returns
-    /// `None` at the end of the upload.
-    fn read_entries(&mut self) -> Result<Option<(String, LogId, Vec<Entry>)>, BackupError> {
-        loop {
-            let offset = self.parts.offset;
-            let part = self.parts.read_part()?;
-            let current = self.current.as_ref();
-            let is_log_complete = current.is_none_or(|(log, last)| last.index == log.last.0);
-
-            match (part, &mut self.current) {
-                (Part::Log(log), _) if is_log_complete => {
-                    let (index, term) = log.after;
-                    self.current = Some((log, LogId { term, index }));
-                }
-                (Part::End(_), _) if is_log_complete => {
-                    self.parts.expect_end()?;
-                    return Ok(None);
-                }
-                (Part::Entries(entries), Some((log, last))) => {
-                    let after = *last;
-                    for entry in &entries {
-                        if last.index.checked_add(1) != Some(entry.id.index) {
-                            return Err(BackupError::malformed(
-                                offset,
-                                "log entries are not consecutive",
-                            ));
-                        }
-                        *last = entry.id;
-                    }
-                    return Ok(Some((log.name.clone(), after, entries)));
-                }
-                _ => return Err(BackupError::malformed(offset, "unexpected part")),
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::format::Total;
+    use crate::digest::Digesting;
+    use crate::format::{Log, Part};
     use crate::framing::{PartWriter, VERSION_2};
+    use crate::upload::UploadLink;
 
     const LOG: &str = "tx";
 
@@ -258,11 +286,17 @@ mod tests {
 
     /// Encodes an upload with one entry in each part.
     fn upload(cluster: &str, after: LogId, marks: &[Mark]) -> Vec<u8> {
-        let last_index = marks.last().unwrap().indexes[LOG];
-        let head = Part::Upload(UploadHead {
+        let head = UploadHead {
             cluster: cluster.to_owned(),
             marks: marks.to_vec(),
-        });
+            ..UploadHead::default()
+        };
+        encode_upload(head, after, b"command")
+    }
+
+    fn encode_upload(head: UploadHead, after: LogId, command: &'static [u8]) -> Vec<u8> {
+        let last_index = head.marks.last().unwrap().indexes[LOG];
+        let head = Part::Upload(head);
         let log = Part::Log(Log {
             name: LOG.to_owned(),
             after: (after.index, after.term),
@@ -272,7 +306,7 @@ mod tests {
         let entries = (after.index + 1..=last_index).map(|index| {
             Part::Entries(vec![Entry {
                 id: id(index),
-                command: Some(Bytes::from_static(b"command")),
+                command: Some(Bytes::from_static(command)),
             }])
         });
 
@@ -291,7 +325,11 @@ mod tests {
         uploads: Vec<Vec<u8>>,
         until: Until,
     ) -> Result<(Vec<u64>, u64), BackupError> {
-        let ends = [(LOG.to_owned(), id(start.indexes[LOG]))].into();
+        let end = LogEnd {
+            id: id(start.indexes[LOG]),
+            command: Some(Bytes::from_static(b"command")),
+        };
+        let ends = [(LOG.to_owned(), end)].into();
         let origin = Origin {
             cluster: "c".to_owned(),
             first_upload: None,
@@ -300,9 +338,10 @@ mod tests {
 
         let mut logs = RollForward::new(origin, ends, until);
         let mut appended = Vec::new();
-        for content in uploads {
-            let store = BTreeMap::from([("upload".to_owned(), content)]);
-            logs.read_upload(&store, "upload", |_, entries| {
+        for (number, content) in (1..).zip(uploads) {
+            let name = format!("upload-{number}");
+            let store = BTreeMap::from([(name.clone(), content)]);
+            logs.read_upload(&store, &name, |_, entries| {
                 appended.extend(entries.iter().map(|entry| entry.id.index));
                 Ok::<(), BackupError>(())
             })?;
@@ -347,9 +386,55 @@ mod tests {
             let error = roll_forward(mark(2, 3), vec![content], Until::Latest).unwrap_err();
             let error = error.to_string();
             assert!(
-                error.starts_with("upload: ") && error.contains(expected),
+                error.starts_with("upload-1: ") && error.contains(expected),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn two_histories_with_the_same_terms_do_not_mix() {
+        let head_after = |previous: Option<(&str, &[u8])>, index| UploadHead {
+            cluster: "c".to_owned(),
+            marks: vec![mark(index, index)],
+            previous: previous.map(|(name, content)| {
+                let mut digest = Digesting::new(content);
+                std::io::copy(&mut digest, &mut std::io::sink()).unwrap();
+                UploadLink {
+                    name: name.to_owned(),
+                    sha256: digest.sha256(),
+                }
+            }),
+            ..UploadHead::default()
+        };
+        let first = encode_upload(head_after(Some(("upload-0", b"")), 4), id(3), b"command");
+        let second =
+            |name, content| encode_upload(head_after(Some((name, content)), 5), id(4), b"");
+
+        for (next, expected) in [
+            (second("upload-1", &first), None),
+            (
+                second("upload-1", b"other"),
+                Some("follows another upload-1"),
+            ),
+            (
+                second("upload-1b", &first),
+                Some("follows another upload-1b"),
+            ),
+            // Release 0.3.0 has no links, but its second history repeats the indexes of the first.
+            (
+                encode_upload(head_after(None, 5), id(3), b"other"),
+                Some("log tx after entry 4"),
+            ),
+        ] {
+            let result = roll_forward(mark(2, 3), vec![first.clone(), next], Until::Latest);
+            match expected {
+                None => assert_eq!(result.unwrap().0, [4, 5]),
+                Some(expected) => {
+                    let error = result.unwrap_err().to_string();
+                    assert!(error.contains(expected), "{error}");
+                }
+            }
         }
     }
 

@@ -12,6 +12,7 @@ use diwan_storage_raft::LogId;
 use diwan_storage_runtime::LogReader;
 use serde::{Deserialize, Serialize};
 
+use crate::digest::Digesting;
 use crate::format::{Entry, Log, PART_BYTES, Part, Total};
 use crate::framing::{PartWriter, VERSION_2};
 
@@ -49,6 +50,15 @@ pub struct Origin {
     pub mark: Mark,
 }
 
+/// Identifies the content of an upload, for the upload that follows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UploadLink {
+    /// Name of the file, relative to the cluster's directory.
+    pub name: String,
+    /// The hash of its content before encryption, in hexadecimal.
+    pub sha256: String,
+}
+
 /// Header of an upload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadHead {
@@ -56,6 +66,12 @@ pub struct UploadHead {
     pub cluster: String,
     /// The moments that can be restored, oldest first. The upload ends at the last one.
     pub marks: Vec<Mark>,
+    /// The upload before this one. Release 0.3.0 does not write it.
+    #[serde(default)]
+    pub previous: Option<UploadLink>,
+    /// New lines of the audit log, each with its time in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub audit_lines: Vec<(u64, String)>,
 }
 
 /// The entries of one log that an upload contains.
@@ -70,13 +86,14 @@ pub struct UploadedLog {
     pub reader: LogReader,
 }
 
-/// Writes an upload. Blocks, so it needs a dedicated thread.
+/// Writes an upload, and returns its [hash](UploadLink::sha256). Blocks, so it needs a dedicated thread.
 ///
 /// # Errors
 ///
 /// Fails if a log no longer has its entries, or if the disk or `out` fails.
-pub fn write_upload(head: UploadHead, logs: &[UploadedLog], out: impl Write) -> io::Result<()> {
-    let mut writer = PartWriter::begin(out, VERSION_2)?;
+pub fn write_upload(head: UploadHead, logs: &[UploadedLog], out: impl Write) -> io::Result<String> {
+    let mut out = Digesting::new(out);
+    let mut writer = PartWriter::begin(&mut out, VERSION_2)?;
     writer.write_part(&Part::Upload(head))?;
 
     for log in logs {
@@ -102,5 +119,6 @@ pub fn write_upload(head: UploadHead, logs: &[UploadedLog], out: impl Write) -> 
     }
 
     writer.write_part(&Part::End(Total::default()))?;
-    writer.finish()
+    writer.finish()?;
+    Ok(out.sha256())
 }

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use diwan_storage_archive::{Archive, ArchiveError, Record};
 use diwan_storage_log::RequiredObject;
-use diwan_storage_objects::{Bucket, Location};
+use diwan_storage_objects::Location;
 use diwan_storage_runtime::{
     AttachmentChecksum, CopyError, LogCopy, NodeClock, NodeHandle, attachment_directory,
 };
 
 use crate::format::{Entry, Head, Log, PART_BYTES, Part, Total};
 use crate::framing::{PartWriter, VERSION_1, VERSION_2};
-use crate::objects::{ListedObject, ObjectStoreError};
+use crate::objects::{ListedObject, ObjectStoreError, open_tier};
 use crate::shared::SharedFile;
 use crate::upload::Mark;
 
@@ -223,7 +223,7 @@ fn write_content(
             opened => opened?,
         };
         total.bytes += write_file(writer, name.clone(), file)?;
-        total.files += 1;
+        total.files += u64::from(!name.starts_with(crate::AUDIT_DIRECTORY));
     }
 
     Ok(total)
@@ -245,7 +245,7 @@ fn write_objects(
         .as_ref()
         .ok_or(WriteError::NoObjectStore)?;
     let location: Location = url.parse().map_err(ObjectStoreError::Url)?;
-    let bucket = Bucket::open(location.join(log)).map_err(ObjectStoreError::Io)?;
+    let bucket = open_tier(location.join(log)).map_err(ObjectStoreError::Io)?;
 
     let mut bytes = 0;
     for object in objects {

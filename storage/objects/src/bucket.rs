@@ -3,20 +3,22 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3ConfigKey, Checksum};
 use object_store::multipart::MultipartStore as _;
 use object_store::path::Path;
-use object_store::{ObjectStore as _, ObjectStoreExt as _, RetryConfig};
+use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::client::configure_client;
 use crate::location::Location;
-use crate::stream::{Download, Upload};
-use crate::transport::HttpTransport;
+use crate::stream::{ChunkCache, Download, Upload};
+use crate::transport::{HttpTransport, RetryObserver};
 
 /// Maximum number of concurrent operations. Further ones fail immediately, so that a store that
 /// does not respond cannot block all threads of the caller.
@@ -29,10 +31,25 @@ const IN_FLIGHT_MAX: usize = 128;
 #[derive(Clone, Debug)]
 pub struct Bucket(Arc<BucketState>);
 
+/// The behaviour of a client for long transfers. By default, a request fails within seconds.
+#[derive(Clone, Debug, Default)]
+pub struct BucketOptions {
+    /// The time for which a request is repeated while the store throttles or is unavailable.
+    pub retry_period: Duration,
+    pub on_retry: Option<RetryObserver>,
+    /// Keeps what [downloads](Bucket::download) have received.
+    pub cache: Option<Arc<dyn ChunkCache>>,
+}
+
 #[derive(Debug)]
 struct BucketState {
     location: Location,
+    /// The client that sends a checksum with each write, as buckets with Object Lock require.
     store: AmazonS3,
+    /// The client for a store that rejects those checksums.
+    store_without_checksums: AmazonS3,
+    rejects_checksums: AtomicBool,
+    cache: Option<Arc<dyn ChunkCache>>,
     runtime: Handle,
     in_flight: Semaphore,
     /// Dropping this sender stops the runtime's thread.
@@ -41,35 +58,31 @@ struct BucketState {
 
 impl Bucket {
     /// Creates a client without contacting the store. Credentials, and the options that `location`
-    /// omits, come from the `AWS_*` environment variables or from the host's role.
+    /// omits, come from the `AWS_*` environment variables, the credentials file or the host's role.
     ///
     /// # Errors
     ///
     /// An environment variable is invalid, or the client's thread cannot be started.
     pub fn open(location: Location) -> io::Result<Self> {
-        let mut builder = AmazonS3Builder::from_env()
-            .with_bucket_name(&location.bucket)
-            .with_http_connector(HttpTransport::default())
-            .with_allow_http(true)
-            // Some compatible stores, such as Google's, have no bulk deletion.
-            .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig {
-                max_retries: 3,
-                retry_timeout: Duration::from_secs(10),
-                ..RetryConfig::default()
-            });
+        Self::open_with(location, BucketOptions::default())
+    }
 
-        if let Some(endpoint) = &location.endpoint {
-            builder =
-                builder.with_config(object_store::aws::AmazonS3ConfigKey::S3Endpoint, endpoint);
-        }
-        if let Some(region) = &location.region {
-            builder = builder.with_region(region);
-        }
-        if let Some(is_virtual_hosted) = location.is_virtual_hosted {
-            builder = builder.with_virtual_hosted_style_request(is_virtual_hosted);
-        }
+    /// Like [`Bucket::open`], with options.
+    ///
+    /// # Errors
+    ///
+    /// See [`Bucket::open`].
+    pub fn open_with(location: Location, options: BucketOptions) -> io::Result<Self> {
+        let transport = HttpTransport::new(options.retry_period, options.on_retry);
+        let mut builder = configure_client(&location, transport)?;
 
+        let store_without_checksums = builder.clone().build().map_err(io::Error::other)?;
+        if builder
+            .get_config_value(&AmazonS3ConfigKey::Checksum)
+            .is_none()
+        {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
         let store = builder.build().map_err(io::Error::other)?;
 
         let (stop_sender, stop_receiver) = oneshot::channel();
@@ -82,6 +95,9 @@ impl Bucket {
         Ok(Self(Arc::new(BucketState {
             location,
             store,
+            store_without_checksums,
+            rejects_checksums: AtomicBool::new(false),
+            cache: options.cache,
             runtime: handle,
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
             _stop: stop_sender,
@@ -95,6 +111,30 @@ impl Bucket {
 
     pub(crate) fn store(&self) -> &AmazonS3 {
         &self.0.store
+    }
+
+    pub(crate) fn cache(&self) -> Option<&dyn ChunkCache> {
+        self.0.cache.as_deref()
+    }
+
+    /// Runs a write with a checksum, or without one if the store does not support it.
+    pub(crate) fn write_checked<T>(
+        &self,
+        write: impl Fn(&AmazonS3) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let state = &self.0;
+        if state.rejects_checksums.load(Relaxed) {
+            return write(&state.store_without_checksums);
+        }
+
+        match write(&state.store) {
+            Err(error) if is_checksum_unsupported(&error) => {
+                let written = write(&state.store_without_checksums).map_err(|_| error)?;
+                state.rejects_checksums.store(true, Relaxed);
+                Ok(written)
+            }
+            result => result,
+        }
     }
 
     pub(crate) fn object_path(&self, name: &str) -> io::Result<Path> {
@@ -181,7 +221,8 @@ impl Bucket {
     ///
     /// The object does not exist, or the store is unavailable.
     pub fn download(&self, name: &str) -> io::Result<Download> {
-        Ok(Download::new(self.clone(), name, self.size(name)?))
+        let object = self.run_blocking(name, self.store().head(&self.object_path(name)?))?;
+        Ok(Download::new(self.clone(), name, &object))
     }
 
     /// Starts writing an object, which appears when the upload is [finished](Upload::finish).
@@ -220,28 +261,73 @@ impl Bucket {
     ///
     /// An item is an error if the store is unavailable or the bucket does not exist.
     pub fn list(&self, directory: &str) -> impl Iterator<Item = io::Result<ListedObject>> + use<> {
+        self.list_after(directory, None)
+    }
+
+    /// Like [`Bucket::list`], but the store may omit the objects whose names sort before `after`.
+    pub fn list_after(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = io::Result<ListedObject>> + use<> {
         let bucket = self.clone();
         let directory = directory.to_owned();
+        let after = after.map(str::to_owned);
         let mut pages = None;
 
         let mut next_object = move || -> io::Result<Option<ListedObject>> {
             let pages = match &mut pages {
                 Some(pages) => pages,
-                none => none.insert(bucket.store().list(Some(&bucket.object_path(&directory)?))),
+                none => {
+                    let prefix = bucket.object_path(&directory)?;
+                    let store = bucket.store();
+                    none.insert(match &after {
+                        Some(name) => {
+                            store.list_with_offset(Some(&prefix), &bucket.object_path(name)?)
+                        }
+                        None => store.list(Some(&prefix)),
+                    })
+                }
             };
             let object = bucket.run_blocking(&directory, pages.try_next())?;
 
-            Ok(object.map(|object| {
-                let key: &str = object.location.as_ref();
-                let name = key.strip_prefix(&bucket.0.location.path).unwrap_or(key);
-                ListedObject {
-                    name: name.trim_start_matches('/').to_owned(),
-                    bytes: object.size,
-                }
-            }))
+            Ok(
+                object.map(|ObjectMeta { location, size, .. }| ListedObject {
+                    name: bucket.relative_name(&location),
+                    bytes: size,
+                }),
+            )
         };
         std::iter::from_fn(move || next_object().transpose())
     }
+
+    /// Returns the names of the objects and the directories directly below the location.
+    ///
+    /// # Errors
+    ///
+    /// The store is unavailable, or the bucket does not exist.
+    pub fn list_children(&self) -> io::Result<Vec<String>> {
+        let prefix = self.object_path("")?;
+        let listing = self.run_blocking("", self.store().list_with_delimiter(Some(&prefix)))?;
+
+        let objects = listing.objects.iter().map(|object| &object.location);
+        let paths = objects.chain(&listing.common_prefixes);
+        Ok(paths.map(|path| self.relative_name(path)).collect())
+    }
+
+    fn relative_name(&self, path: &Path) -> String {
+        let key: &str = path.as_ref();
+        let name = key.strip_prefix(&self.0.location.path).unwrap_or(key);
+        name.trim_start_matches('/').to_owned()
+    }
+}
+
+/// The library passes on a store's rejection only as text. A wrong checksum shows damage in transit.
+fn is_checksum_unsupported(error: &io::Error) -> bool {
+    let text = error.to_string().to_ascii_lowercase();
+    let is_mismatch = text.contains("baddigest") || text.contains("mismatch");
+    text.contains("501 not implemented")
+        || text.contains("400 bad request") && text.contains("checksum") && !is_mismatch
 }
 
 /// An entry of a [listing](Bucket::list).

@@ -5,10 +5,14 @@
 //! lookup of credentials.
 
 mod bucket;
+mod client;
+mod credentials;
 mod location;
+mod proxy;
 mod stream;
 mod transport;
 
-pub use bucket::{Bucket, ListedObject};
+pub use bucket::{Bucket, BucketOptions, ListedObject};
 pub use location::{Location, LocationError};
-pub use stream::{Download, Upload};
+pub use stream::{ChunkCache, Download, Upload};
+pub use transport::RetryObserver;

@@ -50,6 +50,16 @@ impl Location {
         self.path.is_empty()
     }
 
+    /// Returns the location above this one, and the last part of the path. The root has neither.
+    pub fn split_last(&self) -> Option<(Self, &str)> {
+        let (path, name) = self.path.rsplit_once('/').unwrap_or(("", &self.path));
+        let parent = Self {
+            path: path.to_owned(),
+            ..self.clone()
+        };
+        (!name.is_empty()).then_some((parent, name))
+    }
+
     /// Returns the location of `name` below this one.
     #[must_use]
     pub fn join(&self, name: &str) -> Self {

@@ -1,10 +1,11 @@
 //! Sequential reading and writing of large objects with bounded memory.
 
+use std::fmt;
 use std::io::{self, Read, Write};
 
 use bytes::{Buf as _, Bytes};
-use object_store::ObjectStoreExt as _;
 use object_store::multipart::{MultipartStore as _, PartId};
+use object_store::{ObjectMeta, ObjectStoreExt as _};
 
 use crate::bucket::Bucket;
 
@@ -15,23 +16,35 @@ const PART_BYTES: usize = 8 << 20;
 const PARTS_PER_SIZE: usize = 1_000;
 const DOUBLINGS_MAX: usize = 6;
 
+/// Keeps the chunks of downloads, so that a repeated transfer need not request them again.
+pub trait ChunkCache: fmt::Debug + Send + Sync {
+    /// `key` identifies the object, its version and the chunk's offset.
+    fn get(&self, key: &str) -> Option<Bytes>;
+
+    /// Offers a chunk, which the cache need not keep.
+    fn put(&self, key: &str, chunk: &[u8]);
+}
+
 /// A reader of one object.
 #[derive(Debug)]
 pub struct Download {
     bucket: Bucket,
     name: String,
     size: u64,
+    /// Identifies the object and its version in a [`ChunkCache`].
+    version: String,
     /// Offset of the first byte after `buffer`.
     next_offset: u64,
     buffer: Bytes,
 }
 
 impl Download {
-    pub(crate) fn new(bucket: Bucket, name: &str, size: u64) -> Self {
+    pub(crate) fn new(bucket: Bucket, name: &str, object: &ObjectMeta) -> Self {
         Self {
             bucket,
             name: name.to_owned(),
-            size,
+            size: object.size,
+            version: format!("{object:?}"),
             next_offset: 0,
             buffer: Bytes::new(),
         }
@@ -41,13 +54,27 @@ impl Download {
     pub fn size(&self) -> u64 {
         self.size
     }
+
+    fn read_next_chunk(&self) -> io::Result<Bytes> {
+        let cache = self.bucket.cache();
+        let key = format!("{} {}", self.version, self.next_offset);
+        if let Some(chunk) = cache.and_then(|cache| cache.get(&key)) {
+            return Ok(chunk);
+        }
+
+        let end = self.size.min(self.next_offset + PART_BYTES as u64);
+        let chunk = self.bucket.read(&self.name, self.next_offset..end)?;
+        if let Some(cache) = cache {
+            cache.put(&key, &chunk);
+        }
+        Ok(chunk)
+    }
 }
 
 impl Read for Download {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.buffer.is_empty() && self.next_offset < self.size {
-            let end = self.size.min(self.next_offset + PART_BYTES as u64);
-            self.buffer = self.bucket.read(&self.name, self.next_offset..end)?;
+            self.buffer = self.read_next_chunk()?;
             self.next_offset += self.buffer.len() as u64;
         }
         let count = out.len().min(self.buffer.len());
@@ -94,8 +121,10 @@ impl Upload {
         }
 
         let path = self.bucket.object_path(&self.name)?;
-        let request = self.bucket.store().create_multipart(&path);
-        let id = self.bucket.run_blocking(&self.name, request)?;
+        let bucket = &self.bucket;
+        let id = bucket.write_checked(|store| {
+            bucket.run_blocking(&self.name, store.create_multipart(&path))
+        })?;
         Ok(self.multipart_id.insert(id).clone())
     }
 
@@ -104,9 +133,10 @@ impl Upload {
         let path = self.bucket.object_path(&self.name)?;
         let content = Bytes::from(std::mem::take(&mut self.buffer));
 
-        let store = self.bucket.store();
-        let request = store.put_part(&path, &id, self.sent_parts.len(), content.clone().into());
-        let result = self.bucket.run_blocking(&self.name, request);
+        let result = self.bucket.write_checked(|store| {
+            let request = store.put_part(&path, &id, self.sent_parts.len(), content.clone().into());
+            self.bucket.run_blocking(&self.name, request)
+        });
         // A part that has failed returns to the buffer, so that the object cannot have a gap.
         let part = result.inspect_err(|_| self.buffer = content.into())?;
         self.sent_parts.push(part);
@@ -131,8 +161,10 @@ impl Upload {
             bucket.run_blocking(name, bucket.store().complete_multipart(&path, id, parts))?;
             self.multipart_id = None;
         } else {
-            let content = std::mem::take(&mut self.buffer);
-            bucket.run_blocking(name, bucket.store().put(&path, content.into()))?;
+            let content = Bytes::from(std::mem::take(&mut self.buffer));
+            bucket.write_checked(|store| {
+                bucket.run_blocking(name, store.put(&path, content.clone().into()))
+            })?;
         }
 
         Ok(())

@@ -1,34 +1,66 @@
-//! Connects `object_store` to Diwan's HTTP client.
+//! Connects `object_store` to Diwan's HTTP client, and repeats requests during an outage.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use diwan_core_http::client::{Client, Limits, Origin, ReusePolicy};
+use http::{Response, StatusCode};
 use http_body_util::BodyExt as _;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 
+use crate::proxy::proxy_for;
+
 /// No request transfers more than one part of an object.
 const LIMITS: Limits =
     Limits::new(Duration::from_secs(30), 64 << 20).with_connect_timeout(Duration::from_secs(3));
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// Receives the reason for each repetition of a request.
+pub type RetryObserver = fn(&str);
 
 #[derive(Clone, Debug)]
-pub(crate) struct HttpTransport(Client);
+pub(crate) struct HttpTransport {
+    client: Client,
+    retry_period: Duration,
+    on_retry: Option<RetryObserver>,
+    /// Whether the server has ever responded. Until then, its address may simply be wrong.
+    has_responded: Arc<AtomicBool>,
+}
 
 impl Default for HttpTransport {
     fn default() -> Self {
-        Self(Client::default().with_reuse(ReusePolicy {
-            // Amazon S3 closes a connection after 20 s without a request.
-            idle_timeout: Duration::from_secs(10),
-            needs_keep_alive_header: false,
-        }))
+        Self::new(Duration::ZERO, None)
+    }
+}
+
+impl HttpTransport {
+    pub(crate) fn new(retry_period: Duration, on_retry: Option<RetryObserver>) -> Self {
+        Self {
+            client: Client::default().with_reuse(ReusePolicy {
+                // Amazon S3 closes a connection after 20 s without a request.
+                idle_timeout: Duration::from_secs(10),
+                needs_keep_alive_header: false,
+            }),
+            retry_period,
+            on_retry,
+            has_responded: Arc::default(),
+        }
     }
 }
 
 impl HttpConnector for HttpTransport {
+    /// The library connects once for the store, and once for the issuer of its credentials.
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
+        Ok(HttpClient::new(Self {
+            has_responded: Arc::default(),
+            ..self.clone()
+        }))
     }
 }
 
@@ -36,23 +68,61 @@ impl HttpConnector for HttpTransport {
 impl HttpService for HttpTransport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
-        let url = Origin::parse(&head.uri.to_string());
-        let (origin, path) =
-            url.map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
-
-        let mut request = http::Request::builder().method(head.method).uri(path);
-        if let Some(headers) = request.headers_mut() {
-            *headers = head.headers;
-        }
-
+        let (origin, path) = Origin::parse(&head.uri.to_string())
+            .map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+        let proxy = proxy_for(&origin, &|name| std::env::var(name).ok())
+            .map_err(|error| HttpError::new(HttpErrorKind::InvalidRequest, error))?;
+        let client = self.client.clone().with_proxy(proxy);
         let body = body.collect().await?.to_bytes();
-        match self.0.send(&origin, request, body, LIMITS).await {
-            Ok(response) => Ok(response.map(Into::into)),
-            // The kind tells `object_store` whether it may repeat a request that is not idempotent.
-            Err(error) if error.was_not_sent() => {
-                Err(HttpError::new(HttpErrorKind::Connect, error))
+
+        let started = Instant::now();
+        let mut delay = RETRY_DELAY_MIN;
+        loop {
+            let mut request = http::Request::builder().method(&head.method).uri(&path);
+            if let Some(headers) = request.headers_mut() {
+                headers.clone_from(&head.headers);
             }
-            Err(error) => Err(HttpError::new(HttpErrorKind::Interrupted, error)),
+            let result = client.send(&origin, request, body.clone(), LIMITS).await;
+            let has_responded = self.has_responded.fetch_or(result.is_ok(), Relaxed);
+
+            // No request of this client has a condition, so each one can be repeated.
+            let retry_reason = match &result {
+                Ok(response) => is_transient(response).then(|| response.status().to_string()),
+                Err(error) => has_responded.then(|| error.to_string()),
+            };
+            let Some(reason) = retry_reason.filter(|_| started.elapsed() < self.retry_period)
+            else {
+                return result
+                    .map(|response| response.map(Into::into))
+                    .map_err(|error| {
+                        // The kind tells `object_store` whether it may repeat the request.
+                        let kind = if error.was_not_sent() {
+                            HttpErrorKind::Connect
+                        } else {
+                            HttpErrorKind::Interrupted
+                        };
+                        HttpError::new(kind, error)
+                    });
+            };
+
+            if let Some(on_retry) = self.on_retry {
+                on_retry(&format!("{}: {reason}", origin.address()));
+            }
+            tokio::time::sleep(delay).await;
+            delay = (delay * 2).min(RETRY_DELAY_MAX);
         }
+    }
+}
+
+/// Returns whether Amazon's documentation asks the client to repeat the request.
+fn is_transient(response: &Response<Bytes>) -> bool {
+    match response.status() {
+        StatusCode::NOT_IMPLEMENTED => false,
+        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => true,
+        StatusCode::BAD_REQUEST | StatusCode::CONFLICT => {
+            let body = String::from_utf8_lossy(response.body());
+            body.contains(">RequestTimeout<") || body.contains(">OperationAborted<")
+        }
+        status => status.is_server_error(),
     }
 }

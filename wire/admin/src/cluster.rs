@@ -21,6 +21,15 @@ pub struct ClusterStatus {
     /// The standbys, if there are any. They are not among the `nodes`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standbys: Option<Vec<ClusterStandby>>,
+    /// The path or the URL, without its options, of the directory that has the scheduled backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_directory: Option<String>,
+    /// The newest moment that a verification has restored from that directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_verified_ms: Option<u64>,
+    /// The problems of the scheduled backups, if they are enabled. They are not among the `troubles`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_problems: Option<Vec<String>>,
 }
 
 impl ClusterStatus {

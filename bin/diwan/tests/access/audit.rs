@@ -50,7 +50,7 @@ fn one_node_lists_the_changes_of_all_nodes_and_names_a_missing_one() {
     nodes.pop();
     let has_one_warning = |log: &Value| log["warnings"][1].is_null();
     let log = eventually_value(|| read_log(&nodes[0], ""), has_one_warning);
-    assert_eq!(summarize_changes(&log), expected[..2]);
+    assert_eq!(summarize_changes(&log), expected);
     assert!(
         log["warnings"][0].as_str().unwrap().contains(&peers[2]),
         "{log}"

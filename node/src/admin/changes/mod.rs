@@ -1,6 +1,7 @@
 //! `GET /audit`: the changes made through the nodes of the cluster.
 //!
-//! Each node stores the changes that it has received, so a request reads the logs of all nodes.
+//! A request brings this node's copies of the other nodes' logs up to date, and then searches them.
+//! Nodes of release 0.3.0 keep their changes to themselves, and are asked to search.
 
 mod actions;
 pub(crate) mod details;
@@ -9,29 +10,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
+use axum::http::StatusCode;
 use bytes::Bytes;
 use diwan_core_cold::ColdSort as _;
 use diwan_storage_raft::PeerId;
 use diwan_storage_runtime::{NodeHandle, ServiceReply};
 use diwan_wire_admin::node::{AuditEntry, AuditLog, AuditQuery};
 use diwan_wire_admin::server::{ApiRequest, Reply};
-use diwan_wire_admin::{ListQuery, Period};
+use diwan_wire_admin::{ApiError, ListQuery, Period};
 use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::timeout;
 
 use super::Admin;
-use crate::audit::Audit;
+use crate::audit::{Audit, CopyError};
 
 const DEFAULT_LIMIT: usize = 50;
-/// Class name of the request for a node's changes. Nodes of earlier releases reject it.
+/// Class name of the request for a node's own changes. Nodes before release 0.3.0 reject it.
 const CHANGES_CLASS: &str = "diwan.AuditChanges";
 const CHANGES_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of changes that another node sends at most. It keeps the response within one frame.
 const REMOTE_CHANGES_MAX: usize = 2_000;
-
-type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A request for the newest matching changes of one node.
 #[derive(Clone, Serialize, Deserialize)]
@@ -43,10 +44,10 @@ struct ChangeFilter {
 }
 
 impl ChangeFilter {
-    /// Scans this node's log. It blocks on the disk.
-    fn read(&self, audit: &Audit) -> AuditLog {
+    /// Scans the chains on this node. It blocks on the disk.
+    fn read(&self, audit: &Audit, is_own_only: bool) -> Vec<AuditLog> {
         let object = self.object.as_ref();
-        audit.read_page(&self.list, |entry| {
+        audit.store.search(is_own_only, &self.list, &|entry| {
             (self.who.is_none() || entry.who == self.who)
                 && object.is_none_or(|object| concerns_object(&entry.what, object))
                 && self
@@ -86,29 +87,67 @@ pub(crate) fn serve_changes(audit: Audit, node: &NodeHandle) {
         let audit = audit.clone();
         runtime.spawn_blocking(move || {
             let filter = serde_json::from_slice::<ChangeFilter>(&request);
-            let response = filter.and_then(|filter| serde_json::to_vec(&filter.read(&audit)));
+            let response = filter.and_then(|filter| {
+                serde_json::to_vec(&merge_changes(filter.read(&audit, true), &filter.list))
+            });
             reply.send(response.unwrap_or_default().into());
         });
     };
     node.serve(CHANGES_CLASS, Arc::new(handler));
 }
 
+/// Copies the newest lines of `node`. Returns what the copies still lack: the changes of an earlier
+/// release, or a warning.
+async fn gather_from(admin: Admin, node: String, filter: ChangeFilter) -> AuditLog {
+    let gather = async {
+        let Err(error) = admin.audit_copier.copy_from(&node).await else {
+            return Ok(AuditLog::default());
+        };
+
+        let store = admin.audit.store.clone();
+        let name = node.clone();
+        if spawn_blocking(move || store.has_lines_of(&name)).await? {
+            return Err(error);
+        }
+        fetch_changes(&admin, &node, filter).await
+    };
+
+    let gathered = timeout(CHANGES_TIMEOUT, gather).await;
+    let gathered = gathered.unwrap_or_else(|_| Err("they were not received in time".into()));
+    gathered.unwrap_or_else(|error| AuditLog {
+        warnings: vec![format!(
+            "the newest changes made through {node} may be missing: {error}"
+        )],
+        ..AuditLog::default()
+    })
+}
+
 async fn fetch_changes(
-    admin: Admin,
+    admin: &Admin,
     node: &str,
     mut filter: ChangeFilter,
-) -> Result<AuditLog, ReadError> {
-    if node == admin.process.name {
-        return Ok(tokio::task::spawn_blocking(move || filter.read(&admin.audit)).await?);
-    }
-
+) -> Result<AuditLog, CopyError> {
+    let wanted = filter.list.end();
     filter.list = filter.list.with_limit_bounds(0, REMOTE_CHANGES_MAX);
     let request = serde_json::to_vec(&filter)?.into();
-    let peer = node.parse::<PeerId>()?;
-    let response = admin
-        .node
-        .call(peer, CHANGES_CLASS, request, CHANGES_TIMEOUT);
-    Ok(serde_json::from_slice(&response.await?)?)
+    let call = admin.node.call(
+        node.parse::<PeerId>()?,
+        CHANGES_CLASS,
+        request,
+        CHANGES_TIMEOUT,
+    );
+    let mut log: AuditLog = serde_json::from_slice(&call.await?)?;
+
+    if log.more && log.changes.len() < wanted {
+        log.warnings.push(format!(
+            "only the newest {REMOTE_CHANGES_MAX} changes made through {node} are included; narrow \
+             the filter, or ask that node"
+        ));
+    }
+    for change in &mut log.changes {
+        node.clone_into(&mut change.node);
+    }
+    Ok(log)
 }
 
 pub(super) async fn list_changes(admin: Admin, call: ApiRequest) -> Reply<AuditLog> {
@@ -129,54 +168,33 @@ pub(super) async fn list_changes(admin: Admin, call: ApiRequest) -> Reply<AuditL
         period: call.query()?,
     };
 
-    let mut nodes = vec![admin.process.name.clone()];
-    if !local {
-        let members = admin.cluster_status().await.nodes;
-        nodes.extend(members.into_iter().map(|member| member.node));
-        nodes.cold_sort();
-        nodes.dedup();
-    }
-
     let mut requests = JoinSet::new();
-    for node in nodes {
-        let admin = admin.clone();
-        let filter = filter.clone();
-        requests.spawn(async move { (fetch_changes(admin, &node, filter).await, node) });
+    if !local {
+        let members = admin.cluster_status().await.nodes.into_iter();
+        for member in members.filter(|member| member.node != admin.process.name) {
+            requests.spawn(gather_from(admin.clone(), member.node, filter.clone()));
+        }
     }
-    Ok(Json(merge_changes(requests.join_all().await, &query)))
+    let mut logs = requests.join_all().await;
+
+    let found = spawn_blocking(move || filter.read(&admin.audit, local)).await;
+    logs.extend(
+        found.map_err(|error| ApiError::with_status(StatusCode::INTERNAL_SERVER_ERROR, error))?,
+    );
+    Ok(Json(merge_changes(logs, &query)))
 }
 
-/// Merges the newest changes of each named node by time, and returns the requested page.
-fn merge_changes(
-    mut responses: Vec<(Result<AuditLog, ReadError>, String)>,
-    query: &ListQuery,
-) -> AuditLog {
+/// Merges the newest changes of each source by time, and returns the requested page.
+fn merge_changes(logs: Vec<AuditLog>, query: &ListQuery) -> AuditLog {
     let mut merged = AuditLog::default();
     let mut total = 0;
 
-    responses.cold_sort_by(|(_, node), (_, other_node)| node.cmp(other_node));
-    for (response, node) in responses {
-        let mut log = match response {
-            Ok(log) => log,
-            Err(error) => {
-                let warning = format!("the changes made through {node} are missing: {error}");
-                merged.warnings.push(warning);
-                continue;
-            }
-        };
-
-        if log.more && log.changes.len() < query.end() {
-            merged.warnings.push(format!(
-                "only the newest {REMOTE_CHANGES_MAX} changes made through {node} are included; \
-                 narrow the filter, or ask that node"
-            ));
-        }
+    for mut log in logs {
         total += log.total.unwrap_or_default();
-        for change in &mut log.changes {
-            change.node.clone_from(&node);
-        }
         merged.changes.append(&mut log.changes);
+        merged.warnings.append(&mut log.warnings);
     }
+    merged.warnings.cold_sort();
 
     // The offset counts back from the newest change.
     merged.changes.sort_by_cached_key(parse_time);
@@ -198,26 +216,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_follow_the_time_across_nodes_and_a_silent_node_is_named() {
+    fn pages_follow_the_time_across_nodes() {
         let response = |node: &str, seconds: &[u32]| {
             let changes = seconds.iter().map(|second| AuditEntry {
                 time: format!("2026-01-01T00:00:{second:02}Z"),
+                node: node.to_owned(),
                 ..AuditEntry::default()
             });
-            let log = AuditLog {
+            AuditLog {
                 changes: changes.collect(),
                 total: Some(seconds.len()),
                 ..AuditLog::default()
-            };
-            (Ok(log), node.to_owned())
+            }
         };
 
         for (offset, expected, more) in [(0, "ba", true), (2, "ab", true), (4, "a", false)] {
-            let responses = vec![
-                response("a", &[1, 2, 5]),
-                response("b", &[3, 4]),
-                (Err("timed out".into()), "c".to_owned()),
-            ];
+            let responses = vec![response("a", &[1, 2, 5]), response("b", &[3, 4])];
             let query = ListQuery {
                 offset,
                 ..ListQuery::new("", Some(2))
@@ -226,10 +240,6 @@ mod tests {
             let page = merge_changes(responses, &query);
             let nodes = String::from_iter(page.changes.iter().map(|change| &*change.node));
             assert_eq!((&*nodes, page.more), (expected, more));
-            assert_eq!(
-                page.warnings,
-                ["the changes made through c are missing: timed out"]
-            );
         }
     }
 

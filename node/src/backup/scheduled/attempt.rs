@@ -11,10 +11,11 @@ use diwan_storage_backup::{
 };
 
 use super::name::BackupName;
-use super::record::{Attempt, Record, RecordError};
+use super::record::{Attempt, Record};
+use super::record_store::RecordError;
 use super::retention::Manifest;
 use super::store::{EncryptedStore, Store};
-use super::worker::{Outcome, Progress, ProgressWriter};
+use super::worker::{Outcome, Progress, ProgressReader, ProgressWriter};
 use super::{ScheduledBackups, retention, source};
 use crate::backup::{CHUNK_BYTES, record_completion};
 use crate::machine_with_files;
@@ -80,7 +81,12 @@ impl DestinationTask {
             self.delete_expired_backups(store, &files, newest);
         }
 
-        let name = match self.find_unrecorded_backup(store, &files, attempt)? {
+        // An earlier file may need the very uploads that are missing or corrupt.
+        let unrecorded = match record.defect {
+            Some(_) => None,
+            None => self.find_unrecorded_backup(store, &files, attempt)?,
+        };
+        let name = match unrecorded {
             Some(name) => name,
             None => {
                 let written = self.write_backup(store, attempt);
@@ -270,9 +276,9 @@ impl DestinationTask {
         content: impl Read,
         segments: SharedFiles<'_>,
     ) -> Result<(), AttemptError> {
-        let content = InspectingReader {
+        let content = ProgressReader {
             input: content,
-            inspect: |_: &[u8]| self.progress.advance(),
+            progress: &self.progress,
         };
         let content = BufReader::with_capacity(CHUNK_BYTES, content);
 
@@ -295,9 +301,9 @@ struct ProgressStore<'a> {
 
 impl FileStore for ProgressStore<'_> {
     fn open(&self, name: &str) -> Result<Box<dyn Read + '_>, BackupError> {
-        Ok(Box::new(InspectingReader {
+        Ok(Box::new(ProgressReader {
             input: self.store.open(name)?,
-            inspect: |_: &[u8]| self.progress.advance(),
+            progress: self.progress,
         }))
     }
 }

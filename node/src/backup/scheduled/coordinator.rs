@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep};
 use super::ScheduledBackups;
 use super::attempt::DestinationTask;
 use super::name::BackupName;
-use super::record::{Attempt, Record, RecordError};
+use super::record::{Attempt, Record};
+use super::record_store::RecordError;
 use super::schedule::{Step, next_step, next_step_with_uploads};
 use super::worker::{Outcome, Progress, STALL_TIMEOUT, Worker, WorkerStatus};
 use crate::cluster::REQUEST_TIMEOUT;
@@ -159,6 +160,17 @@ impl Coordinator {
         name: BackupName,
         first_upload: Option<UploadId>,
     ) -> Result<(), RecordError> {
+        // A backup must not join the files of another history.
+        let inspection = self.backups.uploads.inspection.lock().clone();
+        let Some(inspection) = inspection.filter(|last| last.cluster == record.cluster) else {
+            return Ok(());
+        };
+        if let Some(reason) = inspection.error {
+            return self
+                .record_failure(record, &self.backups.sources.name, &reason)
+                .await;
+        }
+
         let attempt = Attempt {
             name,
             node: self.backups.sources.name.clone(),
@@ -195,13 +207,22 @@ impl Coordinator {
                     tracing::info!(node, %name, "scheduled backup completed");
                 }
             }
-            Outcome::Failed(reason) => {
-                let failed = record.after_failure(node, &reason, backups.now_s());
-                if backups.records.replace(record, &failed).await? {
-                    backups.failures.fetch_add(1, Relaxed);
-                    tracing::warn!(node, reason, "scheduled backup failed; it will be retried");
-                }
-            }
+            Outcome::Failed(reason) => self.record_failure(record, node, &reason).await?,
+        }
+        Ok(())
+    }
+
+    async fn record_failure(
+        &self,
+        record: &Record,
+        node: &str,
+        reason: &str,
+    ) -> Result<(), RecordError> {
+        let backups = &self.backups;
+        let failed = record.after_failure(node, reason, backups.now_s());
+        if backups.records.replace(record, &failed).await? {
+            backups.failures.fetch_add(1, Relaxed);
+            tracing::warn!(node, reason, "scheduled backup failed; it will be retried");
         }
         Ok(())
     }

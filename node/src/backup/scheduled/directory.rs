@@ -1,18 +1,18 @@
 //! A cluster's directory as `diwan restore` and `diwan backup --verify` read it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
 use diwan_core_cold::ColdSort as _;
 use diwan_storage_backup::{
-    BackupError, FileStore, Keys, Origin, Until, read_decrypted, read_head,
+    BackupError, FileStore, Keys, Origin, read_decrypted, read_head, read_upload_head,
 };
-use diwan_storage_objects::{Location, LocationError};
+use diwan_storage_objects::{BucketOptions, Location, LocationError};
 use jiff::Timestamp;
 
-use super::name::{BackupName, UploadName};
+use super::name::{BackupName, UploadName, parse_directory_name};
 use super::retention::complete_backups;
 use super::settings::Destination;
 use super::store::{self, Store};
@@ -28,8 +28,8 @@ pub enum DirectoryError {
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error(
-        "{0} has no scheduled backup; --until needs backup.destination, a cluster's directory in \
-         it, or a scheduled backup in that directory"
+        "{0} has no scheduled backup; name backup.destination, a cluster's directory in it, or a \
+         scheduled backup in that directory"
     )]
     NoBackup(String),
     #[error(
@@ -42,6 +42,11 @@ pub enum DirectoryError {
         directories: Vec<String>,
     },
     #[error(
+        "after a takeover or a forced recovery, the cluster has continued in {0}, which has later \
+         writes; name that directory. For the old epoch, give a time instead of `latest`"
+    )]
+    LaterEpoch(String),
+    #[error(
         "cannot restore that moment, because {shortfall}. These times can be restored: {}",
         describe_ranges(.ranges_ms)
     )]
@@ -51,73 +56,98 @@ pub enum DirectoryError {
     },
 }
 
+pub(super) fn to_timestamp(time_ms: u64) -> Timestamp {
+    Timestamp::from_millisecond(time_ms.cast_signed()).unwrap_or(Timestamp::MAX)
+}
+
 fn describe_ranges(ranges_ms: &[(u64, u64)]) -> String {
-    let time = |ms: u64| Timestamp::from_millisecond(ms.cast_signed()).unwrap_or(Timestamp::MAX);
-    let describe = |&(start, end): &(u64, u64)| format!("from {} to {}", time(start), time(end));
+    let describe = |&(start, end): &(u64, u64)| {
+        format!("from {} to {}", to_timestamp(start), to_timestamp(end))
+    };
     Vec::from_iter(ranges_ms.iter().map(describe)).join(", and ")
 }
 
-/// The files from which a moment is restored.
-pub struct RestorePlan {
-    pub directory: BackupDirectory,
-    /// The name of the newest backup before the moment.
-    pub backup: String,
-    /// The names of the uploads that continue it, oldest first.
-    pub uploads: Vec<String>,
+/// The means with which a destination is read.
+#[derive(Clone, Default)]
+pub struct DirectoryAccess {
+    pub keys: Option<Arc<dyn Keys>>,
+    pub bucket: BucketOptions,
+}
+
+/// One line of `diwan backup --list`.
+pub struct DirectorySummary {
+    pub name: String,
+    /// The path, or the URL without its options.
+    pub location: String,
+    pub cluster_id: String,
+    pub backups: usize,
+    /// The first and the last time of each period that can be restored, in milliseconds.
+    pub periods_ms: Result<Vec<(u64, u64)>, BackupError>,
+}
+
+/// The backups in a directory from newest to oldest, and its uploads from oldest to newest.
+pub(super) struct Contents {
+    pub(super) backups: Vec<BackupName>,
+    pub(super) uploads: Vec<UploadName>,
+}
+
+impl Contents {
+    pub(super) fn from_files(files: &[String]) -> Self {
+        let mut uploads =
+            Vec::from_iter(files.iter().filter_map(|file| UploadName::from_file(file)));
+        uploads.cold_sort();
+        Self {
+            backups: complete_backups(files),
+            uploads,
+        }
+    }
+
+    /// Returns the latest time in the name of a file.
+    pub(super) fn last_written_ms(&self) -> u64 {
+        let backups = self
+            .backups
+            .iter()
+            .map(|backup| backup.started_s.saturating_mul(1_000));
+        let uploads = self.uploads.iter().map(|upload| upload.until_ms);
+        backups.chain(uploads).max().unwrap_or(0)
+    }
 }
 
 /// The directory of a scheduled backup, with its shared segments and uploads. All methods block.
+#[derive(Clone)]
 pub struct BackupDirectory {
-    location: Destination,
-    store: Box<dyn Store>,
-    keys: Option<Arc<dyn Keys>>,
+    pub(super) location: Destination,
+    pub(super) store: Arc<dyn Store>,
+    pub(super) access: DirectoryAccess,
 }
 
 impl BackupDirectory {
     /// Returns the directory of the file with this path or URL. It is not accessed yet.
-    pub fn containing(file: &Path, keys: Option<Arc<dyn Keys>>) -> Result<Self, DirectoryError> {
+    pub fn containing(file: &Path, access: DirectoryAccess) -> Result<Self, DirectoryError> {
         let (location, _) = split_file_name(file)?;
-        Self::at(location, keys)
+        Ok(Self::at(location, access)?)
     }
 
-    /// Selects the files that restore a moment. `path` is a destination with one cluster, a
-    /// cluster's directory, or the backup to start from.
-    pub fn plan_restore(
+    /// Describes each cluster's directory in a destination, or the one directory that `path` names.
+    /// It reads the names of the files and the headers of the backups.
+    pub fn list(
         path: &Path,
-        until: Until,
-        keys: Option<Arc<dyn Keys>>,
-    ) -> Result<RestorePlan, DirectoryError> {
-        let (parent, file_name) = split_file_name(path)?;
-        let chosen_backup = BackupName::from_file(&file_name);
-        let location = match chosen_backup {
-            Some(_) => parent,
-            None => parse_location(path)?,
-        };
+        access: DirectoryAccess,
+    ) -> Result<Vec<DirectorySummary>, DirectoryError> {
+        let clusters = Self::at(parse_location(path)?, access)?.find_clusters()?;
 
-        let (directory, files) = Self::at(location, keys)?.find_cluster()?;
-        let backups = chosen_backup.map_or_else(|| complete_backups(&files), |name| vec![name]);
-        let mut uploads =
-            Vec::from_iter(files.iter().filter_map(|file| UploadName::from_file(file)));
-        uploads.cold_sort();
-
-        let mut shortfall = Shortfall::BeforeOldestBackup;
-        if let Some((backup, origin)) = directory.newest_backup_before(&backups, until)? {
-            match Timeline::new(&origin, &uploads).uploads_until(until) {
-                Ok(needed) => {
-                    return Ok(RestorePlan {
-                        directory,
-                        backup: backup.to_string(),
-                        uploads: needed.iter().map(UploadName::to_string).collect(),
-                    });
-                }
-                Err(cause) => shortfall = cause,
+        let summaries = clusters.into_iter().map(|(directory, mut contents)| {
+            directory.drop_unlinked_uploads(&mut contents.uploads);
+            let name = directory.location.name();
+            DirectorySummary {
+                location: directory.location.to_string(),
+                cluster_id: parse_directory_name(&name).0.to_owned(),
+                backups: contents.backups.len(),
+                periods_ms: directory.restorable_ranges(&contents.backups, &contents.uploads),
+                name,
             }
-        }
-
-        Err(DirectoryError::NotCovered {
-            shortfall,
-            ranges_ms: directory.restorable_ranges(&backups, &uploads)?,
-        })
+        });
+        Ok(summaries.collect())
     }
 
     /// Returns the path or the URL of a file in the directory, for messages.
@@ -125,63 +155,74 @@ impl BackupDirectory {
         self.location.join(name).to_string()
     }
 
-    fn at(location: Destination, keys: Option<Arc<dyn Keys>>) -> Result<Self, DirectoryError> {
+    pub(super) fn at(location: Destination, access: DirectoryAccess) -> io::Result<Self> {
         Ok(Self {
-            store: store::open_store(location.clone(), None)?,
+            store: store::open_store(location.clone(), None, access.bucket.clone())?.into(),
             location,
-            keys,
+            access,
         })
     }
 
-    /// Returns this directory if it has backups, or else its only subdirectory that has some. Also
-    /// returns the files in the result.
-    fn find_cluster(self) -> Result<(Self, Vec<String>), DirectoryError> {
+    /// Returns this directory if it has backups, or else its subdirectories that have some, from
+    /// the least to the most recently written.
+    pub(super) fn find_clusters(self) -> Result<Vec<(Self, Contents)>, DirectoryError> {
         let files = match self.store.list() {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => Vec::new(),
             files => files?,
         };
         if !complete_backups(&files).is_empty() {
-            return Ok((self, files));
+            return Ok(vec![(self, Contents::from_files(&files))]);
         }
 
-        let nested_files = || files.iter().filter_map(|file| file.split_once('/'));
-        let backups = nested_files().filter(|(_, file)| BackupName::from_file(file).is_some());
-        let clusters = BTreeSet::from_iter(backups.map(|(cluster, _)| cluster));
+        let mut files_by_directory = BTreeMap::<&str, Vec<String>>::new();
+        for (directory, file) in files.iter().filter_map(|file| file.split_once('/')) {
+            files_by_directory
+                .entry(directory)
+                .or_default()
+                .push(file.to_owned());
+        }
 
-        match Vec::from_iter(clusters)[..] {
-            [] => Err(DirectoryError::NoBackup(self.location.to_string())),
-            [cluster] => {
-                let own_files = nested_files().filter(|(directory, _)| *directory == cluster);
-                let own_files = own_files.map(|(_, file)| file.to_owned()).collect();
-                Ok((Self::at(self.location.join(cluster), self.keys)?, own_files))
+        let mut clusters = Vec::new();
+        for (name, files) in files_by_directory {
+            let contents = Contents::from_files(&files);
+            if !contents.backups.is_empty() {
+                clusters.push((
+                    Self::at(self.location.join(name), self.access.clone())?,
+                    contents,
+                ));
             }
-            ref several => Err(DirectoryError::SeveralClusters {
-                destination: self.location.to_string(),
-                directories: several.iter().map(ToString::to_string).collect(),
-            }),
         }
+        if clusters.is_empty() {
+            return Err(DirectoryError::NoBackup(self.location.to_string()));
+        }
+
+        clusters.cold_sort_by_key(|(_, contents)| contents.last_written_ms());
+        Ok(clusters)
     }
 
-    /// `backups` must be sorted from newest to oldest.
-    fn newest_backup_before(
-        &self,
-        backups: &[BackupName],
-        until: Until,
-    ) -> Result<Option<(BackupName, Origin)>, BackupError> {
-        // The logs are captured some time after the start that the name shows.
-        let has_started = |name: &&BackupName| until.includes(name.started_s.saturating_mul(1_000));
+    /// Of several uploads with one ID, keeps the one that the next upload names.
+    pub(super) fn drop_unlinked_uploads(&self, uploads: &mut Vec<UploadName>) {
+        let mut kept: Vec<UploadName> = Vec::new();
 
-        for name in backups.iter().filter(has_started) {
-            let origin = self.read_origin(*name)?;
-            if until.includes(origin.mark.ended_ms) {
-                return Ok(Some((*name, origin)));
+        for rivals in uploads.chunk_by(|left, right| left.id == right.id).rev() {
+            let next = kept.last().filter(|_| rivals.len() > 1);
+            // A restore reports an unreadable upload if it needs it.
+            let head =
+                next.and_then(|next| self.open(&next.to_string()).and_then(read_upload_head).ok());
+            let linked = head.and_then(|head| UploadName::from_file(&head.previous?.name));
+
+            match linked.filter(|linked| rivals.contains(linked)) {
+                Some(linked) => kept.push(linked),
+                None => kept.extend(rivals.iter().rev()),
             }
         }
-        Ok(None)
+
+        kept.reverse();
+        *uploads = kept;
     }
 
     /// Returns the times that the readable backups cover. Fails if none of them is readable.
-    fn restorable_ranges(
+    pub(super) fn restorable_ranges(
         &self,
         backups: &[BackupName],
         uploads: &[UploadName],
@@ -191,6 +232,7 @@ impl BackupDirectory {
         for name in backups {
             match self.read_origin(*name) {
                 Ok(origin) => ranges.push(Timeline::new(&origin, uploads).range_ms()),
+                Err(error) if error.is_transient() => return Err(error),
                 Err(error) => last_error = Some(error),
             }
         }
@@ -201,7 +243,7 @@ impl BackupDirectory {
         }
     }
 
-    fn read_origin(&self, name: BackupName) -> Result<Origin, BackupError> {
+    pub(super) fn read_origin(&self, name: BackupName) -> Result<Origin, BackupError> {
         let file = name.to_string();
         let head = self.open(&file).and_then(read_head);
         let origin = head.and_then(|head| head.origin.ok_or(BackupError::NotScheduled));
@@ -211,7 +253,7 @@ impl BackupDirectory {
 
 impl FileStore for BackupDirectory {
     fn open(&self, name: &str) -> Result<Box<dyn Read + '_>, BackupError> {
-        read_decrypted(self.keys.as_deref(), self.store.open(name)?)
+        read_decrypted(self.access.keys.as_deref(), self.store.open(name)?)
     }
 }
 
@@ -219,7 +261,7 @@ fn as_url(path: &Path) -> Option<&str> {
     path.to_str().filter(|text| Location::is_url(text))
 }
 
-fn parse_location(path: &Path) -> Result<Destination, LocationError> {
+pub(super) fn parse_location(path: &Path) -> Result<Destination, LocationError> {
     match as_url(path) {
         Some(url) => url.parse().map(Destination::Bucket),
         None => Ok(Destination::Directory(path.to_owned())),
@@ -227,7 +269,7 @@ fn parse_location(path: &Path) -> Result<Destination, LocationError> {
 }
 
 /// Splits a path or a URL into its directory and its last name, which may be empty.
-fn split_file_name(path: &Path) -> Result<(Destination, String), LocationError> {
+pub(super) fn split_file_name(path: &Path) -> Result<(Destination, String), LocationError> {
     let Some(url) = as_url(path) else {
         let parent = path
             .parent()

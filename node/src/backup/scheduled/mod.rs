@@ -7,29 +7,36 @@
 //! `retention` in its `cleanup`.
 //!
 //! Between the backups, the cluster stores `uploads` of its logs. A restore reads the `directory`,
-//! and follows the `timeline` of one backup.
+//! and its `restore_plan` follows the `timeline` of one backup. The leader's `verification` does the
+//! same without writing a node.
 
 mod attempt;
 mod cleanup;
 mod coordinator;
 mod directory;
 mod name;
+mod prefetch;
 mod record;
+mod record_store;
+mod restore_plan;
 mod retention;
 mod schedule;
 mod settings;
 mod source;
+mod status;
 mod store;
 mod timeline;
 mod uploads;
+mod verification;
 mod worker;
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
-use diwan_core_metrics::Readings;
 use diwan_service_role::ClusterView;
+use diwan_storage_objects::BucketOptions;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -37,16 +44,19 @@ use super::BackupSources;
 use crate::cluster::monitor::Monitor;
 use crate::meta::Registers;
 use crate::settings::Settings;
-pub use directory::{BackupDirectory, RestorePlan};
-use record::RecordStore;
+pub use directory::{BackupDirectory, DirectoryAccess, DirectorySummary};
+use record::Record;
+use record_store::{RecordError, RecordStore};
+pub use restore_plan::RestorePlan;
 pub use settings::KeyFileReader;
 pub(crate) use settings::{BackupSettings, shared_settings};
 use store::Store;
 pub(crate) use uploads::LogHold;
 use uploads::UploadStatus;
 
-/// The age of the uploads above which the status reports it, as DiwanBackupUploadLagging does.
-const UPLOAD_AGE_S_MAX: u64 = 180;
+/// The time for which a request to a bucket is repeated. With the timeout of its last attempt, it
+/// is shorter than a [stall](worker::STALL_TIMEOUT).
+const RETRY_PERIOD: Duration = Duration::from_secs(60);
 
 /// The state that the coordinator, the uploader, their workers and the admin API share.
 pub(crate) struct ScheduledBackups {
@@ -60,6 +70,8 @@ pub(crate) struct ScheduledBackups {
     completed: AtomicU64,
     failures: AtomicU64,
     cleanup_failures: AtomicU64,
+    defects: AtomicU64,
+    forks: AtomicU64,
     uploads: UploadStatus,
 }
 
@@ -81,6 +93,7 @@ impl ScheduledBackups {
                 group: settings.raft.group.clone(),
                 registers: registers.clone(),
                 monitor: monitor.clone(),
+                update_lock: tokio::sync::Mutex::default(),
             },
             view: view.clone(),
             runtime: Handle::current(),
@@ -88,136 +101,63 @@ impl ScheduledBackups {
             completed: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             cleanup_failures: AtomicU64::new(0),
+            defects: AtomicU64::new(0),
+            forks: AtomicU64::new(0),
             uploads: UploadStatus::default(),
         });
 
         coordinator::start(backups.clone());
-        if backups.settings.has_uploads() {
-            uploads::start_uploads(&backups, hold.clone(), settings.raft.snapshot_keep_entries);
-        }
+        uploads::start_uploads(&backups, hold.clone(), settings.raft.snapshot_keep_entries);
+        diwan_core_cold::spawn(verification::run_verifier(backups.clone()));
         Some(backups)
     }
 
     /// Opens the directory `cluster` in the destination, without accessing it.
     fn open_store(&self, cluster: &str) -> io::Result<Box<dyn Store>> {
         let directory = self.settings.destination.join(cluster);
-        store::open_store(directory, Some(&self.sources.data))
+        store::open_store(directory, Some(&self.sources.data), bucket_options())
+    }
+
+    /// Like [`Self::open_store`], for reading the directory as a restore does.
+    fn open_directory(&self, cluster: &str) -> io::Result<BackupDirectory> {
+        let access = DirectoryAccess {
+            keys: self.settings.keys.clone(),
+            bucket: bucket_options(),
+        };
+        BackupDirectory::at(self.settings.destination.join(cluster), access)
+    }
+
+    /// Requests a backup that replaces damaged files. Returns false if `record` is stale.
+    async fn report_defect(
+        &self,
+        record: &Record,
+        reason: &str,
+        has_backups: bool,
+    ) -> Result<bool, RecordError> {
+        let defective =
+            record.after_defect(reason, has_backups, self.now_s(), self.settings.interval_s);
+        let is_recorded = self.records.replace(record, &defective).await?;
+
+        if is_recorded {
+            self.defects.fetch_add(1, Relaxed);
+            tracing::warn!(
+                directory = record.cluster,
+                reason,
+                "backup.destination cannot be restored; a new backup will follow"
+            );
+        }
+        Ok(is_recorded)
     }
 
     /// Returns the node's checked time, in seconds since the Unix epoch.
     fn now_s(&self) -> u64 {
         self.sources.clock.now_ms() / 1_000
     }
+}
 
-    /// Describes why scheduled backups are failing, for the node's status.
-    pub(crate) fn problems(&self) -> Vec<String> {
-        let failure = self.records.read_local().and_then(|record| record.failure);
-        let failure = failure.map(|failure| {
-            format!(
-                "attempt {} of the scheduled backup has failed on {}: {}",
-                failure.count, failure.node, failure.reason
-            )
-        });
-
-        let record_error = self.record_error.lock().clone();
-        let record_error = record_error.map(|error| format!("cannot schedule a backup: {error}"));
-
-        let upload_error = self.uploads.error.lock().clone();
-        let upload_error = upload_error.map(|error| format!("cannot upload the logs: {error}"));
-        let upload_age_s = self
-            .uploads
-            .age_s
-            .lock()
-            .filter(|age_s| *age_s > UPLOAD_AGE_S_MAX);
-        let upload_lag = upload_age_s.map(|age_s| {
-            format!("the writes of the last {age_s} s cannot be restored from backup.destination")
-        });
-
-        let problems = [failure, record_error, upload_error, upload_lag];
-        problems.into_iter().flatten().collect()
-    }
-
-    /// A paused copy makes no backups, so it reports nothing that would make them seem overdue.
-    pub(crate) fn read_metrics(&self, readings: &Readings) {
-        if self.view.is_paused() {
-            return;
-        }
-
-        self.read_backup_metrics(readings);
-        if self.settings.has_uploads() {
-            self.read_upload_metrics(readings);
-        }
-    }
-
-    fn read_upload_metrics(&self, readings: &Readings) {
-        let uploads = &self.uploads;
-        if let Some(age_s) = *uploads.age_s.lock() {
-            readings.add(
-                "diwan_backup_upload_age_seconds",
-                "Time since the newest moment that can be restored; 0 while the uploads lack no entry",
-                &[],
-                age_s as f64,
-            );
-        }
-
-        let figures = [
-            (
-                "completed_total",
-                "Uploads of log entries that this node has recorded as the leader",
-                uploads.completed.load(Relaxed),
-            ),
-            (
-                "failures_total",
-                "Failed attempts of this node to upload log entries",
-                uploads.failures.load(Relaxed),
-            ),
-            (
-                "gaps_total",
-                "Times this node could not continue the uploads, so that a new backup was needed",
-                uploads.gaps.load(Relaxed),
-            ),
-        ];
-        readings.add_all("diwan_backup_upload_", figures);
-    }
-
-    fn read_backup_metrics(&self, readings: &Readings) {
-        let record = self.records.read_local().unwrap_or_default();
-        if let Some(newest) = record.newest {
-            readings.add(
-                "diwan_backup_age_seconds",
-                "Time since the start of the cluster's newest scheduled backup; absent if there is none",
-                &[],
-                self.now_s().saturating_sub(newest.started_s) as f64,
-            );
-        }
-
-        let figures = [
-            (
-                "interval_seconds",
-                "Time between two scheduled backups; absent without backup.destination",
-                self.settings.interval_s,
-            ),
-            (
-                "failing",
-                "1 if the cluster's last finished attempt at a scheduled backup has failed",
-                record.failure.is_some().into(),
-            ),
-            (
-                "completed_total",
-                "Scheduled backups that this node has recorded as the leader",
-                self.completed.load(Relaxed),
-            ),
-            (
-                "failures_total",
-                "Failed attempts at a scheduled backup that this node has recorded as the leader",
-                self.failures.load(Relaxed),
-            ),
-            (
-                "cleanup_failures_total",
-                "Times this node could not delete an expired or unfinished scheduled backup",
-                self.cleanup_failures.load(Relaxed),
-            ),
-        ];
-        readings.add_all("diwan_backup_", figures);
+fn bucket_options() -> BucketOptions {
+    BucketOptions {
+        retry_period: RETRY_PERIOD,
+        ..BucketOptions::default()
     }
 }

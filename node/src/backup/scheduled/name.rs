@@ -1,19 +1,23 @@
-//! The names of the files in a cluster's directory.
+//! The names of a cluster's directories, and of the files in them.
 
 use std::fmt;
 
+use diwan_service_role::Epoch;
 use diwan_storage_backup::UploadId;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
+const EPOCH_INFIX: &str = "-epoch-";
+const FORK_INFIX: &str = "-fork-";
 const PREFIX: &str = "scheduled-";
 const EXTENSION: &str = ".diwan";
 const DRAFT_EXTENSION: &str = ".part";
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const MANIFEST_PREFIX: &str = "manifests/";
 const MANIFEST_EXTENSION: &str = ".json";
+pub(super) const UPLOAD_DIRECTORY: &str = "logs";
 const UPLOAD_PREFIX: &str = "logs/";
 const UPLOAD_EXTENSION: &str = ".entries";
 const UPLOAD_TIME_FORMAT: &str = "%Y%m%dT%H%M%S%.3fZ";
@@ -110,12 +114,51 @@ impl fmt::Display for UploadName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = Timestamp::from_millisecond(self.until_ms.cast_signed());
         let time = time.unwrap_or(Timestamp::MAX).strftime(UPLOAD_TIME_FORMAT);
-        let UploadId { chain, number } = self.id;
-        write!(
-            f,
-            "{UPLOAD_PREFIX}{chain:04}-{number:09}-{time}{UPLOAD_EXTENSION}"
-        )
+        write!(f, "{}{time}{UPLOAD_EXTENSION}", upload_prefix(self.id))
     }
+}
+
+/// Returns the start of the names of all uploads with an ID.
+pub(super) fn upload_prefix(UploadId { chain, number }: UploadId) -> String {
+    format!("{UPLOAD_PREFIX}{chain:04}-{number:09}-")
+}
+
+/// A restore creates a new cluster ID. A forced recovery keeps the ID, but it loses writes and may
+/// leave the old members running. Each epoch therefore has a directory of its own.
+pub(super) fn cluster_directory_name(cluster_id: &str, epoch: &Epoch) -> String {
+    if epoch.number == 0 {
+        return cluster_id.to_owned();
+    }
+
+    // Some object stores need a tilde to be escaped.
+    let suffix = epoch.to_suffix().replace('~', "-");
+    format!(
+        "{cluster_id}{EPOCH_INFIX}{}",
+        suffix.trim_start_matches('-')
+    )
+}
+
+/// Returns a new directory for a cluster that has found another history in `directory`.
+pub(super) fn fork_directory_name(directory: &str, now_s: u64, random: u16) -> String {
+    let time = Timestamp::from_second(now_s.cast_signed()).unwrap_or(Timestamp::MAX);
+    let time = time.strftime(TIME_FORMAT);
+    format!("{}{FORK_INFIX}{time}-{random:04x}", strip_fork(directory))
+}
+
+/// Returns the first directory of the cluster and the epoch that `directory` belongs to.
+pub(super) fn strip_fork(directory: &str) -> &str {
+    directory.split(FORK_INFIX).next().unwrap_or(directory)
+}
+
+/// Returns the cluster's ID and the number of its epoch.
+pub(super) fn parse_directory_name(directory: &str) -> (&str, u64) {
+    let name = strip_fork(directory);
+    let (cluster_id, suffix) = name.split_once(EPOCH_INFIX).unwrap_or((name, ""));
+    let epoch = suffix
+        .split('-')
+        .next()
+        .and_then(|number| number.parse().ok());
+    (cluster_id, epoch.unwrap_or(0))
 }
 
 #[cfg(test)]
@@ -145,6 +188,23 @@ mod tests {
             let position = position.index(file.len());
             file.replace_range(position..=position, &replacement);
             prop_assert!(UploadName::from_file(&file).is_none_or(|name| name.to_string() == file));
+        }
+    }
+
+    #[test]
+    fn each_forced_recovery_and_each_fork_has_its_own_directory() {
+        let first = Epoch::default();
+
+        for (epoch, expected) in [
+            (first.clone(), "c1"),
+            (first.next(5, 7), "c1-epoch-1-5-7"),
+            (first.next(5, 8), "c1-epoch-1-5-8"),
+        ] {
+            assert_eq!(cluster_directory_name("c1", &epoch), expected);
+
+            let fork = fork_directory_name(&fork_directory_name(expected, 0, 1), 60, 2);
+            assert_eq!(fork, format!("{expected}-fork-19700101T000100Z-0002"));
+            assert_eq!(parse_directory_name(&fork), ("c1", epoch.number));
         }
     }
 

@@ -1,26 +1,14 @@
-//! The replicated state of the scheduled backups.
-//!
-//! The record and the chain of uploads are two values of the node's key-value store, which earlier
-//! releases replicate like any other. They therefore need no log version.
+//! The replicated state of the scheduled backups. It reads no clock and performs no I/O.
 
-use std::time::Duration;
-
-use diwan_service_role::Epoch;
 use diwan_storage_backup::UploadId;
-use diwan_storage_log::{ProposalError, ReadError};
-use diwan_storage_runtime::NodeHandle;
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
 
-use super::name::BackupName;
-use super::uploads::Chain;
-use crate::cluster::monitor::Monitor;
-use crate::meta::{self, PutError, Registers};
+use super::name::{BackupName, fork_directory_name};
 
-const RECORD_KEY: &str = "diwan.backup";
-const CHAIN_KEY: &str = "diwan.backup.uploads";
-const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 const REASON_CHARS_MAX: usize = 1_000;
+/// Maximum number of extra backups in one interval. They count towards `backup.keep`, so a
+/// destination that causes one after another must not replace all older backups in an hour.
+pub(super) const EXTRA_BACKUPS_PER_INTERVAL_MAX: u64 = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -36,6 +24,30 @@ pub(super) struct Record {
     pub(super) attempt: Option<Attempt>,
     /// The last failure since the newest backup.
     pub(super) failure: Option<Failure>,
+    /// The first upload that the newest backup needs, if that is known.
+    pub(super) first_upload: Option<UploadId>,
+    /// The number of failed attempts since the newest backup, each of which may have left a file.
+    pub(super) failed_attempts: u32,
+    /// Whether such a file may have the sequence number of the newest backup.
+    pub(super) may_have_twin: bool,
+    /// The reason why the destination cannot be restored until the next backup.
+    pub(super) defect: Option<Defect>,
+    pub(super) defects: DefectCounts,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Defect {
+    pub(super) reason: String,
+    pub(super) backup_due_s: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct DefectCounts {
+    pub(super) total: u64,
+    /// The defects since `recent_since_s`, which is at most one interval before the last one.
+    recent: u64,
+    recent_since_s: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +81,7 @@ impl Record {
         let attempt = self.attempt.as_ref().filter(|attempt| attempt.name == name);
         // No chain continues a backup that was made while the uploads were off.
         let chain = attempt.map(|attempt| attempt.first_upload.map_or(0, |upload| upload.chain));
+        let adopted_files = u32::from(attempt.is_none());
 
         Self {
             cluster: self.cluster.clone(),
@@ -77,6 +90,62 @@ impl Record {
             newest: Some(name),
             attempt: None,
             failure: None,
+            first_upload: attempt.and_then(|attempt| attempt.first_upload),
+            failed_attempts: 0,
+            may_have_twin: self.failed_attempts > adopted_files,
+            defect: None,
+            defects: self.defects,
+        }
+    }
+
+    /// Requests a backup that replaces missing or corrupt files. `has_backups` is whether the
+    /// directory has any that it could make expire.
+    pub(super) fn after_defect(
+        &self,
+        reason: &str,
+        has_backups: bool,
+        now_s: u64,
+        interval_s: u64,
+    ) -> Self {
+        let mut defects = self.defects;
+        if now_s.abs_diff(defects.recent_since_s) >= interval_s {
+            defects.recent = 0;
+            defects.recent_since_s = now_s;
+        }
+        defects.total += 1;
+        defects.recent += 1;
+
+        let is_frequent = has_backups && defects.recent > EXTRA_BACKUPS_PER_INTERVAL_MAX;
+        let backup_due_s = match self.newest.filter(|_| is_frequent) {
+            Some(newest) => newest.started_s + interval_s / EXTRA_BACKUPS_PER_INTERVAL_MAX,
+            None => 0,
+        };
+
+        Self {
+            defect: Some(Defect {
+                reason: shorten_reason(reason),
+                backup_due_s,
+            }),
+            defects,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the record of a new directory, after another history has written `file` to this one.
+    pub(super) fn after_fork(&self, file: &str, now_s: u64, random: u16) -> Self {
+        let reason = format!(
+            "{}/{file} is from another history of this cluster, such as a reverted disk or a clone, \
+             so the backups continue in a new directory",
+            self.cluster
+        );
+
+        Self {
+            cluster: fork_directory_name(&self.cluster, now_s, random),
+            defect: Some(Defect {
+                reason,
+                backup_due_s: 0,
+            }),
+            ..Self::default()
         }
     }
 
@@ -86,212 +155,20 @@ impl Record {
             count: earlier_failures.saturating_add(1),
             failed_s: now_s,
             node: node.to_owned(),
-            reason: reason.chars().take(REASON_CHARS_MAX).collect(),
+            reason: shorten_reason(reason),
         };
 
         Self {
             attempt: None,
             failure: Some(failure),
+            failed_attempts: self
+                .failed_attempts
+                .saturating_add(self.attempt.is_some().into()),
             ..self.clone()
         }
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum RecordError {
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error(transparent)]
-    Proposal(#[from] ProposalError),
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    #[error(transparent)]
-    Put(#[from] PutError),
-    #[error("the key-value store of /meta has rejected the key {0}: {1}")]
-    Rejected(&'static str, String),
-    #[error("a Raft group of the node does not respond")]
-    NoResponse,
-    #[error(
-        "{member} has the log {log}, whose role is off on this node; turn the role on, or make a \
-         member with all roles the leader of the group {group}"
-    )]
-    MissingLog {
-        member: String,
-        log: String,
-        group: String,
-    },
-    #[error("the cluster has no ID yet")]
-    NoClusterId,
-}
-
-/// Reads and writes the [`Record`] and the [`Chain`].
-pub(super) struct RecordStore {
-    pub(super) node: NodeHandle,
-    /// The name of the group that replicates `registers`.
-    pub(super) group: String,
-    pub(super) registers: Registers,
-    pub(super) monitor: Monitor,
-}
-
-impl RecordStore {
-    /// Returns this node's copy, which may be stale, or `None` while the cluster has no ID.
-    pub(super) fn read_local(&self) -> Option<Record> {
-        let report = self.monitor.own_report();
-        let cluster_id = report.logs.get(&self.group)?.cluster_id.as_ref()?;
-        let cluster = cluster_directory_name(cluster_id, &report.epoch);
-
-        // A restored copy has the record of its source, whose backups are not its own.
-        let stored = self.registers.get(RECORD_KEY);
-        let stored = stored.and_then(|json| serde_json::from_slice::<Record>(&json).ok());
-        let own = stored.filter(|record| record.cluster == cluster);
-        Some(own.unwrap_or_else(|| Record {
-            cluster,
-            ..Record::default()
-        }))
-    }
-
-    /// Returns this node's copy of the chain of `record`'s cluster, which may be stale.
-    pub(super) fn read_local_chain(&self, record: &Record) -> Option<Chain> {
-        let chain: Chain = serde_json::from_slice(&self.registers.get(CHAIN_KEY)?).ok()?;
-        (chain.cluster == record.cluster).then_some(chain)
-    }
-
-    /// Returns the record with all changes that were committed before the call.
-    pub(super) async fn read_current(&self) -> Result<Record, RecordError> {
-        self.wait_until_current(std::slice::from_ref(&self.group))
-            .await?;
-        self.read_local().ok_or(RecordError::NoClusterId)
-    }
-
-    /// Waits until this node has applied everything that was committed in `logs` before the call.
-    pub(super) async fn wait_until_current(&self, logs: &[String]) -> Result<(), RecordError> {
-        let mut barriers = Vec::new();
-        for log in logs {
-            let (sender, barrier) = oneshot::channel();
-            let group = log.clone();
-            self.node.of(log).run(move |node| {
-                node.read(&group, move |result| {
-                    let _ = sender.send(result);
-                });
-            });
-            barriers.push(barrier);
-        }
-
-        for barrier in barriers {
-            wait_for_log(barrier).await??;
-        }
-        Ok(())
-    }
-
-    /// Returns whether this node is the leader of its own group, according to the last report.
-    pub(super) fn is_leader(&self) -> bool {
-        let report = self.monitor.own_report();
-        let log = report.logs.get(&self.group);
-        log.is_some_and(|log| log.leader.as_ref() == Some(&report.name))
-    }
-
-    /// A backup needs every log. Other alerts and the status report a log without a leader.
-    pub(super) fn has_all_leaders(&self) -> bool {
-        let report = self.monitor.own_report();
-        report.logs.values().all(|log| log.leader.is_some())
-    }
-
-    /// Backups that lack a role would replace the complete ones.
-    pub(super) fn check_has_all_logs(&self) -> Result<(), RecordError> {
-        let own_report = self.monitor.own_report();
-        let members = own_report.other_members();
-
-        for (member, report) in self.monitor.reports() {
-            let mut used_logs = report
-                .logs
-                .into_iter()
-                .filter(|(_, log)| log.last_index > 0);
-            let missing_log = used_logs.find(|(name, _)| !own_report.logs.contains_key(name));
-
-            if let Some((log, _)) = missing_log
-                && members.contains(&member)
-            {
-                let group = self.group.clone();
-                return Err(RecordError::MissingLog { member, log, group });
-            }
-        }
-        Ok(())
-    }
-
-    /// Stores `new`, unless `old` is stale or this node is not the leader. Returns whether it has.
-    pub(super) async fn replace(&self, old: &Record, new: &Record) -> Result<bool, RecordError> {
-        if self.read_current().await? != *old {
-            return Ok(false);
-        }
-        self.put(RECORD_KEY, serde_json::to_vec(new)?).await
-    }
-
-    /// Like [`replace`](Self::replace), for the chain.
-    pub(super) async fn replace_chain(
-        &self,
-        old: Option<&Chain>,
-        new: &Chain,
-    ) -> Result<bool, RecordError> {
-        let record = self.read_current().await?;
-        if self.read_local_chain(&record).as_ref() != old || record.cluster != new.cluster {
-            return Ok(false);
-        }
-        self.put(CHAIN_KEY, serde_json::to_vec(new)?).await
-    }
-
-    async fn put(&self, key: &'static str, value: Vec<u8>) -> Result<bool, RecordError> {
-        let command = meta::encode_put(key, &value)?;
-        let (sender, outcome) = oneshot::channel();
-        let group = self.group.clone();
-        self.node.run(move |node| {
-            node.propose(&group, command, move |result| drop(sender.send(result)));
-        });
-
-        match wait_for_log(outcome).await? {
-            Ok(committed) if committed.answer.is_empty() => Ok(true),
-            Ok(rejected) => {
-                let reason = String::from_utf8_lossy(&rejected.answer);
-                Err(RecordError::Rejected(key, reason.into_owned()))
-            }
-            Err(ProposalError::NotLeader { .. }) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
-    }
-}
-
-async fn wait_for_log<T>(response: oneshot::Receiver<T>) -> Result<T, RecordError> {
-    match tokio::time::timeout(LOG_TIMEOUT, response).await {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(_)) | Err(_) => Err(RecordError::NoResponse),
-    }
-}
-
-/// A restore creates a new cluster ID. A forced recovery keeps the ID, but it loses writes and may
-/// leave the old members running. Each epoch therefore has a directory of its own.
-fn cluster_directory_name(cluster_id: &str, epoch: &Epoch) -> String {
-    if epoch.number == 0 {
-        return cluster_id.to_owned();
-    }
-
-    // Some object stores need a tilde to be escaped.
-    let suffix = epoch.to_suffix().replace('~', "-");
-    format!("{cluster_id}-epoch-{}", suffix.trim_start_matches('-'))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_forced_recovery_has_its_own_directory() {
-        let first = Epoch::default();
-
-        for (epoch, expected) in [
-            (first.clone(), "c1"),
-            (first.next(5, 7), "c1-epoch-1-5-7"),
-            (first.next(5, 8), "c1-epoch-1-5-8"),
-        ] {
-            assert_eq!(cluster_directory_name("c1", &epoch), expected);
-        }
-    }
+pub(super) fn shorten_reason(reason: &str) -> String {
+    reason.chars().take(REASON_CHARS_MAX).collect()
 }

@@ -1,7 +1,7 @@
 //! Decides when a backup is due. It reads no clock and performs no I/O.
 
 use super::name::BackupName;
-use super::record::{Attempt, Failure, Record};
+use super::record::{Attempt, Record};
 use super::uploads::Chain;
 
 /// The delay after the first failure. It doubles with each further failure.
@@ -26,7 +26,7 @@ pub(super) fn next_step(record: &Record, interval_s: u64, now_s: u64) -> Step {
     }
 
     let (last_event_s, delay_s) = match (&record.failure, record.newest) {
-        (Some(failure), _) => (failure.failed_s, retry_delay_s(failure, interval_s)),
+        (Some(failure), _) => (failure.failed_s, retry_delay_s(failure.count, interval_s)),
         (None, Some(newest)) => {
             let lateness_s = lateness_s(newest.started_s, record.first_started_s, interval_s);
             (newest.started_s, interval_s - lateness_s)
@@ -34,12 +34,18 @@ pub(super) fn next_step(record: &Record, interval_s: u64, now_s: u64) -> Step {
         (None, None) => (now_s, 0),
     };
 
-    let was_clock_set_back = last_event_s > now_s + CLOCK_SKEW_S_MAX;
-    if !was_clock_set_back && now_s < last_event_s + delay_s {
-        return Step::Wait;
+    let defect = record.defect.as_ref().filter(|_| record.failure.is_none());
+    let is_replacement_due = defect.is_some_and(|defect| now_s >= defect.backup_due_s);
+    if is_replacement_due || has_passed(last_event_s, delay_s, now_s) {
+        Step::Start(next_name(record, now_s))
+    } else {
+        Step::Wait
     }
+}
 
-    Step::Start(next_name(record, now_s))
+/// Returns whether the delay after an event is over, or the clock was set back.
+pub(super) fn has_passed(event_s: u64, delay_s: u64, now_s: u64) -> bool {
+    event_s > now_s + CLOCK_SKEW_S_MAX || now_s >= event_s + delay_s
 }
 
 /// Like [`next_step`], for a cluster that uploads its logs. A backup can be continued only by a
@@ -76,8 +82,8 @@ fn lateness_s(started_s: u64, first_started_s: u64, interval_s: u64) -> u64 {
     (started_s % interval_s + interval_s - first_started_s % interval_s) % interval_s
 }
 
-fn retry_delay_s(failure: &Failure, interval_s: u64) -> u64 {
-    let factor = 2_u64.saturating_pow(failure.count.saturating_sub(1));
+pub(super) fn retry_delay_s(failures: u32, interval_s: u64) -> u64 {
+    let factor = 2_u64.saturating_pow(failures.saturating_sub(1));
     let delay_s = RETRY_DELAY_S_MIN.saturating_mul(factor);
     delay_s.min(RETRY_DELAY_S_MAX).min(interval_s)
 }
@@ -216,6 +222,33 @@ mod tests {
         let record = back_up(&record, &chain, due_s).unwrap();
         assert_eq!(back_up(&record, &chain, FIRST_S + HOUR_S - 1), None);
         assert!(back_up(&record, &chain, FIRST_S + HOUR_S).is_some());
+    }
+
+    #[test]
+    fn four_defects_in_an_interval_are_repaired_immediately() {
+        let mut record = record_with_backups(&[FIRST_S]);
+        for sequence in 2..6 {
+            let now_s = FIRST_S + sequence;
+            record = record.after_defect("missing", true, now_s, HOUR_S);
+            assert_eq!(
+                next_step(&record, HOUR_S, now_s),
+                Step::Start(name(sequence, now_s))
+            );
+            record = record.after_success(name(sequence, now_s));
+        }
+
+        for (has_backups, now_s, is_due) in [
+            (false, FIRST_S + 6, true),
+            (true, FIRST_S + 4 + HOUR_S / 4, false),
+            (true, FIRST_S + 5 + HOUR_S / 4, true),
+        ] {
+            let record = record.after_defect("missing", has_backups, FIRST_S + 6, HOUR_S);
+            assert_eq!(
+                next_step(&record, HOUR_S, now_s) != Step::Wait,
+                is_due,
+                "{now_s}"
+            );
+        }
     }
 
     #[test]

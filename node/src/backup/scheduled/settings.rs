@@ -33,6 +33,29 @@ impl Destination {
             Self::Bucket(location) => Self::Bucket(location.join(name)),
         }
     }
+
+    pub(super) fn parent(&self) -> Option<Self> {
+        Some(self.split_last()?.0)
+    }
+
+    /// Returns the last part of the path, which is empty for a root.
+    pub(super) fn name(&self) -> String {
+        self.split_last().map(|(_, name)| name).unwrap_or_default()
+    }
+
+    fn split_last(&self) -> Option<(Self, String)> {
+        match self {
+            Self::Directory(path) => {
+                let path = normalize_path(path).ok()?;
+                let name = path.file_name()?.to_string_lossy().into_owned();
+                Some((Self::Directory(path.parent()?.to_owned()), name))
+            }
+            Self::Bucket(location) => {
+                let (parent, name) = location.split_last()?;
+                Some((Self::Bucket(parent), name.to_owned()))
+            }
+        }
+    }
 }
 
 impl fmt::Display for Destination {
@@ -51,6 +74,7 @@ pub(crate) struct BackupSettings {
     pub(super) keep: usize,
     /// The time between two uploads, or 0 if they are disabled.
     pub(super) upload_interval_s: u64,
+    pub(super) verify_interval_s: u64,
     pub(super) keys: Option<Arc<dyn Keys>>,
 }
 
@@ -67,6 +91,12 @@ impl BackupSettings {
         check_in_range(
             "backup.interval_minutes",
             interval_minutes,
+            1,
+            INTERVAL_MINUTES_MAX,
+        )?;
+        check_in_range(
+            "backup.verify_interval_minutes",
+            table.verify_interval_minutes,
             1,
             INTERVAL_MINUTES_MAX,
         )?;
@@ -98,6 +128,7 @@ impl BackupSettings {
             interval_s: interval_minutes * 60,
             keep: table.keep as usize,
             upload_interval_s: table.upload_interval_seconds,
+            verify_interval_s: table.verify_interval_minutes * 60,
             keys,
         }))
     }

@@ -49,6 +49,7 @@ pub(super) fn start_backup<'a>(
     let source = backups.runtime.block_on(sources.describe_backup());
     let mut source = source.ok_or_else(|| io::Error::other("the node has stopped"))?;
     source.head.origin = Some(origin);
+    source.files = sources.audit.files_for_backup();
 
     let (sender, reader) = chunk_channel(progress, on_segment);
     let reserve = DiskReserve::measure(sources.data.clone(), is_on_data_disk)?;

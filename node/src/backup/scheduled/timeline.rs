@@ -67,6 +67,11 @@ impl Timeline {
         (self.start_ms, ends.fold(self.start_ms, u64::max))
     }
 
+    /// Returns the uploads up to the first interruption, and the reason for their end.
+    pub(super) fn all_uploads(&self) -> (&[UploadName], Shortfall) {
+        (&self.uploads, self.end)
+    }
+
     /// Returns the uploads that a restore must read, oldest first.
     pub(super) fn uploads_until(&self, until: Until) -> Result<&[UploadName], Shortfall> {
         match until {

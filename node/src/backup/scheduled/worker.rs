@@ -1,4 +1,4 @@
-//! A thread that accesses the destination. Backups have one, and uploads have another.
+//! A thread that accesses the destination. Backups, uploads and verifications each have one.
 //!
 //! A system call on a network file system can block forever, and cannot be interrupted. The worker
 //! therefore reports a task without progress as failed, and starts no other until it has returned.
@@ -96,6 +96,20 @@ impl io::Write for ProgressWriter<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
+    }
+}
+
+/// A reader that reports each read as progress, and fails if its task must stop.
+pub(super) struct ProgressReader<'a, R> {
+    pub(super) input: R,
+    pub(super) progress: &'a Progress,
+}
+
+impl<R: io::Read> io::Read for ProgressReader<'_, R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(out)?;
+        self.progress.advance()?;
+        Ok(count)
     }
 }
 

@@ -4,6 +4,8 @@
 mod encryption;
 mod input;
 mod key_file;
+mod list;
+mod meter;
 mod restore;
 mod summary;
 
@@ -12,22 +14,23 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use clap::Args;
 use diwan_app_admin_client::{Address, Request};
 use diwan_core_terminal::progress;
-use diwan_node::machine_with_files;
+use diwan_node::{DirectoryAccess, RestorePlan, machine_with_files};
 use diwan_storage_backup::{
-    BackupError, Head, Keys, ObjectCheck, SharedFiles, Total, verify_backup, write_encrypted,
+    BackupError, Head, Keys, ObjectCheck, SharedFiles, Total, Until, verify_backup, write_encrypted,
 };
 use diwan_storage_objects::{Bucket, Location};
 use diwan_wire_admin::node::BackupQuery;
 
 use super::{Result, RunCommand};
 use crate::options::parse_admin_address;
-use input::{object_client, open_backup, open_directory};
+use input::{object_client, patient_access, read_backup};
 pub(super) use key_file::read_key_file;
+pub(super) use list::describe_status;
+use meter::MeteredStore;
 pub(super) use restore::{Restore, Resume};
 use summary::{
     describe_objects, describe_written, format_summary, object_count, warn_about_unchecked_objects,
@@ -35,12 +38,19 @@ use summary::{
 
 #[derive(Args)]
 pub(super) struct Backup {
-    /// File or s3://BUCKET/KEY to write, or to read with --verify; `-` is standard output or standard input
+    /// File or s3://BUCKET/KEY to write, or to read with --verify; `-` is standard output or standard input.
+    /// With --list or --until, the value of `backup.destination` or a cluster's directory in it
     file: PathBuf,
     /// Read an existing backup and verify its checksums, and that no file or object is missing
     #[arg(long)]
     verify: bool,
-    /// File with the key that encrypts the backup, or with the keys for --verify
+    /// With --verify: roll the scheduled backups forward to `latest` or to a time, as a restore would
+    #[arg(long, value_name = "TIME", value_parser = restore::parse_until, requires = "verify")]
+    until: Option<Until>,
+    /// List each directory of scheduled backups, with its cluster and its restorable periods
+    #[arg(long, conflicts_with_all = ["verify", "create_key", "traces", "self_contained", "local"])]
+    list: bool,
+    /// File with the key that encrypts the backup, or with the keys for --verify and --list
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Write a new key to the file instead of a backup; an existing file is never replaced
@@ -68,7 +78,7 @@ pub(super) struct Backup {
 }
 
 impl RunCommand for Backup {
-    const ABOUT: &'static str = "Back up a running node, or verify a backup";
+    const ABOUT: &'static str = "Back up a running node, or list and verify backups";
 
     fn run(self) -> Result<ExitCode> {
         if self.create_key {
@@ -82,15 +92,20 @@ impl RunCommand for Backup {
         }
 
         let keys = self.key_file.as_deref().map(read_key_file).transpose()?;
+        let access = patient_access(keys.clone(), None);
+        if self.list {
+            return list::list_directories(&self.file, access, self.json);
+        }
+
         if self.verify {
-            self.verify_and_print(keys)?;
+            self.verify_and_print(access)?;
         } else if self.file == Path::new("-") {
             let summary = self.download(keys.as_deref(), io::stdout())?;
             let line = describe_written("the backup", &summary.1);
             eprintln!("{}", format_summary(&line, summary, None, self.json));
         } else {
-            let summary = match object_client(&self.file)? {
-                Some(object) => self.upload(keys, &object)?,
+            let summary = match object_client(&self.file, &access)? {
+                Some(object) => self.upload(&access, &object)?,
                 None => self.save(keys.as_deref())?,
             };
             let line = describe_written(&self.file.display().to_string(), &summary.1);
@@ -102,33 +117,52 @@ impl RunCommand for Backup {
 }
 
 impl Backup {
-    fn verify_and_print(&self, keys: Option<Arc<dyn Keys>>) -> Result {
-        let summary = self.verify_file(keys)?;
-        let (head, total) = &summary;
+    fn verify_and_print(&self, access: DirectoryAccess) -> Result {
+        let (head, total, reached_ms) = match self.until {
+            Some(until) => {
+                let plan = RestorePlan::new(&self.file, until, access)?;
+                plan.verify(&MeteredStore::start("Verifying", &plan))?
+            }
+            None => {
+                let (head, total) = self.verify_file(&access)?;
+                (head, total, None)
+            }
+        };
 
-        let file = self.file.display();
-        let objects = describe_objects(object_count(total));
-        let line = match diwan_storage_backup::check_objects(head, total, self.tier.as_ref())? {
+        let is_scheduled = head.origin.is_some();
+        let file = match self.until {
+            Some(_) => "the files for that moment".to_owned(),
+            None => self.file.display().to_string(),
+        };
+        let objects = describe_objects(object_count(&total));
+        let line = match diwan_storage_backup::check_objects(&head, &total, self.tier.as_ref())? {
             ObjectCheck::NoObjects => format!("OK: all checksums of {file} match."),
             ObjectCheck::Present(location) => {
                 format!("OK: all checksums of {file} match, and {location} has its {objects}.")
             }
             ObjectCheck::UnknownLocation => {
-                warn_about_unchecked_objects(total);
+                warn_about_unchecked_objects(&total);
                 format!("All checksums of {file} match, but its objects were not checked.")
             }
         };
 
-        println!("{}", format_summary(&line, summary, None, self.json));
+        println!(
+            "{}",
+            format_summary(&line, (head, total), reached_ms, self.json)
+        );
+        if self.until.is_none() && is_scheduled && !self.json {
+            println!(
+                "The uploads after this backup were not read; add --until latest to check them."
+            );
+        }
         Ok(())
     }
 
     /// Reads the backup, and the shared segments that it refers to.
-    fn verify_file(&self, keys: Option<Arc<dyn Keys>>) -> Result<(Head, Total)> {
-        let content = open_backup("Verifying", &self.file, keys.as_deref())?;
-        let directory = open_directory(&self.file, keys)?;
-        let shared_files = input::shared_files_in(directory.as_ref());
-        Ok(verify_backup(content, machine_with_files, shared_files)?)
+    fn verify_file(&self, access: &DirectoryAccess) -> Result<(Head, Total)> {
+        read_backup("Verifying", &self.file, access, |content, shared_files| {
+            Ok(verify_backup(content, machine_with_files, shared_files)?)
+        })
     }
 
     /// Writes `FILE.part`, and renames it once it is verified and on disk.
@@ -152,19 +186,19 @@ impl Backup {
     }
 
     /// Writes an object, which appears only if the backup is complete, and reads it back.
-    fn upload(&self, keys: Option<Arc<dyn Keys>>, object: &Bucket) -> Result<(Head, Total)> {
+    fn upload(&self, access: &DirectoryAccess, object: &Bucket) -> Result<(Head, Total)> {
         // The stream is received inside a runtime, where the blocking upload must not run.
         let (mut reader, writer) = io::pipe()?;
         let mut upload = object.upload("");
         let sender = std::thread::spawn(move || io::copy(&mut reader, &mut upload).map(|_| upload));
-        let downloaded = self.download(keys.as_deref(), writer);
+        let downloaded = self.download(access.keys.as_deref(), writer);
         let upload = sender
             .join()
             .or(Err("the upload of the backup crashed"))??;
 
         downloaded?;
         upload.finish()?;
-        self.verify_file(keys)
+        self.verify_file(access)
     }
 
     /// Writes the node's backup to `out`, encrypted if there are `keys`.

@@ -1,11 +1,11 @@
 //! `diwan restore`, and `diwan resume` for a copy that was restored with `--paused`.
 
-use std::io::Read;
+use std::io::{BufReader, Read};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_node::{BackupDirectory, machine_with_files};
+use diwan_node::{RestorePlan, machine_with_files};
 use diwan_storage_backup::{
     FileStore as _, ObjectCheck, RestoreOptions, Restored, SharedFiles, Until, Uploads,
 };
@@ -13,7 +13,8 @@ use diwan_storage_objects::Location;
 use diwan_storage_raft::PeerId;
 use jiff::Timestamp;
 
-use super::input::{open_backup, open_directory, shared_files_in, with_progress};
+use super::input::{BUFFER_BYTES, patient_access, read_backup};
+use super::meter::MeteredStore;
 use super::read_key_file;
 use super::summary::{describe_ownership, format_summary, warn_about_unchecked_objects};
 use crate::Result;
@@ -55,7 +56,7 @@ pub(crate) struct Restore {
 
 /// The reason why the value of `--until` is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum UntilError {
+pub(super) enum UntilError {
     #[error("the time has no zone; append Z for UTC, or an offset such as +08:00")]
     NoOffset,
     #[error("expected `latest`, or a time after 1970 such as 2027-01-01T09:45:00+08:00")]
@@ -63,7 +64,7 @@ enum UntilError {
 }
 
 /// The host that restores may have another zone than the operator, so none is assumed.
-fn parse_until(text: &str) -> std::result::Result<Until, UntilError> {
+pub(super) fn parse_until(text: &str) -> std::result::Result<Until, UntilError> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("latest") {
         return Ok(Until::Latest);
@@ -84,24 +85,21 @@ impl RunCommand for Restore {
 
     fn run(self) -> Result<ExitCode> {
         let keys = self.key_file.as_deref().map(read_key_file).transpose()?;
+        let access = patient_access(keys, Some(&self.data));
 
         let restored = if let Some(until) = self.until {
-            let plan = BackupDirectory::plan_restore(&self.file, until, keys)?;
-            let directory = &plan.directory;
-            let backup = directory.describe_file(&plan.backup);
-            eprintln!("Restoring {backup} and {} uploads", plan.uploads.len());
-
-            let uploads = Uploads {
-                store: directory,
-                names: &plan.uploads,
-                until,
-            };
-            let content = with_progress("Restoring", None, directory.open(&plan.backup)?);
-            self.restore(content, SharedFiles::In(directory), Some(uploads))?
+            let plan = RestorePlan::new(&self.file, until, access)?;
+            let store = MeteredStore::start("Restoring", &plan);
+            let content = BufReader::with_capacity(BUFFER_BYTES, store.open(&plan.backup)?);
+            self.restore(
+                content,
+                SharedFiles::In(&store),
+                Some(plan.uploads_in(&store)),
+            )?
         } else {
-            let content = open_backup("Restoring", &self.file, keys.as_deref())?;
-            let directory = open_directory(&self.file, keys)?;
-            self.restore(content, shared_files_in(directory.as_ref()), None)?
+            read_backup("Restoring", &self.file, &access, |content, shared_files| {
+                self.restore(content, shared_files, None)
+            })?
         };
 
         self.print_summary(restored);

@@ -117,7 +117,7 @@ pub(super) fn format_summary(
     }
     if let Some(reached_ms) = reached_ms {
         text += &format!(
-            "\nReached {}: the copy has every write that was acknowledged before that moment.\n",
+            "\nReached {}: a restored copy has every write that was acknowledged before that moment.\n",
             format_time(reached_ms)
         );
     }

@@ -23,6 +23,15 @@ impl Store for BucketStore {
         objects.map(|object| Ok(object?.name)).collect()
     }
 
+    fn list_children(&self) -> io::Result<Vec<String>> {
+        self.0.list_children()
+    }
+
+    fn list_after(&self, subdirectory: &str, after: &str) -> io::Result<Vec<String>> {
+        let objects = self.0.list_after(subdirectory, Some(after));
+        objects.map(|object| Ok(object?.name)).collect()
+    }
+
     fn create_draft(&self, file: &str) -> io::Result<Box<dyn Draft>> {
         Ok(Box::new(DraftObject {
             bucket: self.0.clone(),
@@ -48,7 +57,7 @@ impl Store for BucketStore {
         self.0.delete(&draft)
     }
 
-    fn open(&self, file: &str) -> io::Result<Box<dyn Read>> {
+    fn open(&self, file: &str) -> io::Result<Box<dyn Read + Send>> {
         Ok(Box::new(self.0.download(file)?))
     }
 

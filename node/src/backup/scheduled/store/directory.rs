@@ -47,7 +47,8 @@ impl DirectoryStore {
     }
 }
 
-/// Adds the files in `directory` to `files`, each with `prefix` before its name.
+/// Adds the files in `directory` to `files`, each with `prefix` before its name. A subdirectory
+/// below the last level counts as a file.
 fn list_files(
     directory: &Path,
     prefix: &str,
@@ -63,9 +64,9 @@ fn list_files(
         let entry = entry.map_err(with_path(directory))?;
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
 
-        if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+        if levels_left == 0 || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             files.push(name);
-        } else if levels_left > 0 && entry.file_name() != OF_FILE_SYSTEM {
+        } else if entry.file_name() != OF_FILE_SYSTEM {
             list_files(&entry.path(), &format!("{name}/"), levels_left - 1, files)?;
         }
     }
@@ -76,6 +77,19 @@ impl Store for DirectoryStore {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut files = Vec::new();
         list_files(&self.directory, "", SUBDIRECTORY_LEVELS_MAX, &mut files)?;
+        Ok(files)
+    }
+
+    fn list_children(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        list_files(&self.directory, "", 0, &mut names)?;
+        Ok(names)
+    }
+
+    fn list_after(&self, subdirectory: &str, _: &str) -> io::Result<Vec<String>> {
+        let mut files = Vec::new();
+        let prefix = format!("{subdirectory}/");
+        list_files(&self.directory.join(subdirectory), &prefix, 0, &mut files)?;
         Ok(files)
     }
 
@@ -109,7 +123,7 @@ impl Store for DirectoryStore {
         self.delete(&draft_of(file))
     }
 
-    fn open(&self, file: &str) -> io::Result<Box<dyn Read>> {
+    fn open(&self, file: &str) -> io::Result<Box<dyn Read + Send>> {
         let path = self.directory.join(file);
         let file = File::open(&path).map_err(with_path(&path))?;
         Ok(Box::new(file))

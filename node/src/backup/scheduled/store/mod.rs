@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use diwan_storage_backup::{BackupError, FileStore, Keys, read_decrypted, write_encrypted};
-use diwan_storage_objects::Bucket;
+use diwan_storage_objects::{Bucket, BucketOptions};
 
 use super::settings::Destination;
 use bucket::BucketStore;
@@ -18,6 +18,12 @@ pub(super) trait Store: Send + Sync {
     /// Returns the names of all files, including those that the node has not written.
     fn list(&self) -> io::Result<Vec<String>>;
 
+    /// Returns the names of the files and the subdirectories in the directory itself.
+    fn list_children(&self) -> io::Result<Vec<String>>;
+
+    /// Returns the files in a subdirectory. It may omit those whose names sort before `after`.
+    fn list_after(&self, subdirectory: &str, after: &str) -> io::Result<Vec<String>>;
+
     /// Starts a file, which may be listed as a [draft](super::name::draft_of) until it is
     /// published.
     fn create_draft(&self, file: &str) -> io::Result<Box<dyn Draft>>;
@@ -25,7 +31,7 @@ pub(super) trait Store: Send + Sync {
     /// Deletes what remains of a draft, if anything does. A published file is not affected.
     fn discard_draft(&self, file: &str) -> io::Result<()>;
 
-    fn open(&self, file: &str) -> io::Result<Box<dyn Read>>;
+    fn open(&self, file: &str) -> io::Result<Box<dyn Read + Send>>;
 
     /// Deletes a file. It is not an error if it does not exist.
     fn delete(&self, file: &str) -> io::Result<()>;
@@ -46,13 +52,16 @@ pub(super) trait Draft: Write {
 pub(super) fn open_store(
     directory: Destination,
     data: Option<&Path>,
+    options: BucketOptions,
 ) -> io::Result<Box<dyn Store>> {
     Ok(match directory {
         Destination::Directory(directory) => Box::new(DirectoryStore {
             directory,
             data: data.map(Path::to_owned),
         }),
-        Destination::Bucket(location) => Box::new(BucketStore(Bucket::open(location)?)),
+        Destination::Bucket(location) => {
+            Box::new(BucketStore(Bucket::open_with(location, options)?))
+        }
     })
 }
 

@@ -1,13 +1,10 @@
 //! The replicated position of the uploads. It reads no clock and performs no I/O.
 
-use diwan_storage_backup::{LogIndexes, Mark, UploadId};
+use diwan_storage_backup::{LogIndexes, Mark, UploadId, UploadLink};
 use serde::{Deserialize, Serialize};
 
-use crate::backup::scheduled::record::Record;
-
-/// Maximum number of extra backups in one interval. They count towards `backup.keep`, so a
-/// destination that causes one gap after another must not replace all older backups in an hour.
-const EXTRA_BACKUPS_PER_INTERVAL_MAX: u64 = 4;
+use crate::audit::Positions;
+use crate::backup::scheduled::record::{EXTRA_BACKUPS_PER_INTERVAL_MAX, Record};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -21,10 +18,14 @@ pub(in crate::backup::scheduled) struct Chain {
     pub(in crate::backup::scheduled) indexes: LogIndexes,
     /// The time of `indexes`, in milliseconds since the Unix epoch.
     pub(in crate::backup::scheduled) until_ms: u64,
-    /// The newest time that can be restored until this chain has a backup.
+    /// The newest time that can be restored until this chain has a backup, or 0 if none can.
     pub(in crate::backup::scheduled) gap_ms: u64,
     /// The time from which an extra backup is due until this chain has a backup, in seconds.
     pub(in crate::backup::scheduled) backup_due_s: u64,
+    /// The newest upload of this chain. A leader of release 0.3.0 does not record it.
+    pub(in crate::backup::scheduled) last: Option<UploadLink>,
+    /// The end of the uploaded part of the audit log.
+    pub(in crate::backup::scheduled) audit: Positions,
 }
 
 impl Chain {
@@ -37,7 +38,7 @@ impl Chain {
         backup_interval_s: u64,
     ) -> Self {
         let (gap_ms, backup_due_s) = match previous {
-            None => (mark.ended_ms, 0),
+            None => (0, 0),
             Some(previous) if !previous.has_backup(record) => {
                 (previous.gap_ms, previous.backup_due_s)
             }
@@ -48,6 +49,7 @@ impl Chain {
             }
         };
 
+        let is_same_destination = previous.is_some_and(|old| old.destination == destination);
         let previous_number = previous.map_or(record.chain, |previous| previous.next.chain);
         Self {
             cluster: record.cluster.clone(),
@@ -58,13 +60,15 @@ impl Chain {
             },
             indexes: mark.indexes.clone(),
             until_ms: mark.ended_ms,
-            gap_ms,
+            gap_ms: if is_same_destination { gap_ms } else { 0 },
             backup_due_s,
+            last: None,
+            audit: Positions::new(),
         }
     }
 
     /// Returns the chain after an upload that ends at `mark`.
-    pub(super) fn after_upload(&self, mark: &Mark) -> Self {
+    pub(super) fn after_upload(&self, mark: &Mark, upload: UploadLink) -> Self {
         Self {
             next: UploadId {
                 number: self.next.number + 1,
@@ -72,6 +76,7 @@ impl Chain {
             },
             indexes: mark.indexes.clone(),
             until_ms: mark.ended_ms,
+            last: Some(upload),
             ..self.clone()
         }
     }

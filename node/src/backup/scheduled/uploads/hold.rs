@@ -74,21 +74,20 @@ pub(super) async fn maintain_hold(
         let now_ms = sources.clock.now_ms();
         let applied = applied_indexes(&metrics);
         let record = records.read_local().unwrap_or_default();
-        let stored_chain = records.read_local_chain(&record);
-        let has_chain = stored_chain.is_some();
-        let chain = stored_chain.unwrap_or_default();
+        let chain = records.read_local_chain(&record).unwrap_or_default();
 
         if !chain.is_behind(&applied, &records.group) {
             idle_ms = now_ms;
         }
         let uploaded_ms = chain.until_ms.max(idle_ms);
-        let restorable_ms = if chain.has_backup(&record) {
+        let restorable_ms = if record.chain > 0 && chain.has_backup(&record) {
             uploaded_ms
         } else {
             chain.gap_ms
         };
         let age_s = now_ms.saturating_sub(restorable_ms) / 1_000;
-        *backups.uploads.age_s.lock() = has_chain.then_some(age_s);
+        let is_restorable = restorable_ms > 0 && record.defect.is_none();
+        *backups.uploads.age_s.lock() = is_restorable.then_some(age_s);
 
         // The time for which the node was stopped has added nothing to its disk.
         let lag_ms = now_ms.saturating_sub(uploaded_ms.max(started_ms));

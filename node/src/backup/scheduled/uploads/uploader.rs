@@ -1,29 +1,30 @@
 //! The leader's task that marks the ends of the logs every second, and uploads the new entries.
 
-use std::io::{self, BufWriter};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use diwan_storage_backup::{Mark, UploadHead, UploadedLog, write_upload};
+use diwan_storage_backup::Mark;
 use tokio::sync::oneshot;
-use tokio::sync::oneshot::error::TryRecvError;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Chain, applied_indexes};
-use crate::backup::CHUNK_BYTES;
+use super::inspection::Finding;
+use super::round::{NewEntries, Outcome, Report, Round};
+use super::{Chain, Inspected, open_logs, take_mark};
 use crate::backup::scheduled::ScheduledBackups;
-use crate::backup::scheduled::name::UploadName;
-use crate::backup::scheduled::record::{Record, RecordError};
-use crate::backup::scheduled::source::DiskReserve;
-use crate::backup::scheduled::store::{Draft, EncryptedStore, Store};
-use crate::backup::scheduled::worker::{
-    Progress, ProgressWriter, STALL_TIMEOUT, Worker, WorkerStatus,
-};
+use crate::backup::scheduled::name::BackupName;
+use crate::backup::scheduled::record::Record;
+use crate::backup::scheduled::record_store::RecordError;
+use crate::backup::scheduled::store::Store;
+use crate::backup::scheduled::worker::{Progress, STALL_TIMEOUT, Worker, WorkerStatus};
 
 /// The time between two marks, which is the precision of a restore.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// The time between two inspections while the uploads are off.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(15);
+const FULL_INSPECTION_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum number of marks that wait for an upload. Later ones replace the last.
 const WAITING_MARKS_MAX: usize = 3_600;
 /// A backlog is uploaded in several files, so that a failure does not repeat all of it.
@@ -35,17 +36,12 @@ enum UploadError {
     Record(#[from] RecordError),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("the upload's thread has crashed")]
-    Crashed,
 }
 
-/// An upload that the worker is writing.
-struct RunningUpload {
-    /// The chain before the upload.
-    chain: Chain,
-    last_mark: Mark,
-    progress: Progress,
-    result: oneshot::Receiver<io::Result<()>>,
+/// A round that the worker is executing.
+struct RunningRound {
+    round: Arc<Round>,
+    result: oneshot::Receiver<io::Result<Report>>,
 }
 
 struct Uploader {
@@ -55,8 +51,11 @@ struct Uploader {
     store: Option<(String, Arc<dyn Store>)>,
     /// The marks that no upload contains yet, oldest first.
     marks: Vec<Mark>,
-    running: Option<RunningUpload>,
+    running: Option<RunningRound>,
     next_upload_at: Instant,
+    next_inspection_at: Instant,
+    /// The newest backup at the last full inspection, and the time of that inspection.
+    fully_inspected: Option<(Option<BackupName>, Instant)>,
 }
 
 pub(super) async fn run_uploader(backups: Arc<ScheduledBackups>) {
@@ -67,13 +66,19 @@ pub(super) async fn run_uploader(backups: Arc<ScheduledBackups>) {
         marks: Vec::new(),
         running: None,
         next_upload_at: Instant::now(),
+        next_inspection_at: Instant::now(),
+        fully_inspected: None,
     };
 
     loop {
-        if let Err(error) = uploader.tick().await {
+        let ticked = uploader.tick().await;
+        let next_tick_at = Instant::now() + MARK_INTERVAL;
+        let finished = uploader.finish_round(next_tick_at).await;
+
+        if let Err(error) = ticked.and(finished) {
             uploader.report_failure(&error);
         }
-        sleep(MARK_INTERVAL).await;
+        sleep_until(next_tick_at).await;
     }
 }
 
@@ -84,100 +89,112 @@ impl Uploader {
         let worker_status = self.worker.supervise(STALL_TIMEOUT);
 
         if backups.view.is_paused() || !records.is_leader() {
-            self.marks.clear();
-            self.running = None;
-            *backups.uploads.error.lock() = None;
+            self.stop_leading();
             return Ok(());
         }
-        self.record_finished_upload().await?;
 
-        // Other alerts and the status report a log without a leader.
-        let Some(mark) = self.take_mark().await else {
-            return Ok(());
-        };
+        let mut chain = None;
+        if backups.settings.has_uploads() {
+            chain = self.mark_logs().await?;
+            if chain.is_none() {
+                return Ok(());
+            }
+        }
+
         let Some(record) = records.read_local() else {
             return Ok(());
         };
-        records.check_has_all_logs()?;
+        if self.running.is_some() || worker_status != WorkerStatus::Idle {
+            return Ok(());
+        }
 
-        let chain = records.read_local_chain(&record);
-        let destination = backups.settings.destination.to_string();
-        let is_continued =
-            |chain: &&Chain| chain.precedes(&mark) && chain.destination == destination;
-        let Some(chain) = chain.as_ref().filter(is_continued) else {
-            return self.start_chain(chain.as_ref(), &record, &mark).await;
+        let now = Instant::now();
+        let mut entries = None;
+        if let Some(chain) = &chain
+            && now >= self.next_upload_at
+            && self.is_behind(chain)
+        {
+            entries = self.collect_entries(chain).await;
+            if entries.is_none() {
+                return self.start_chain(Some(chain), &record).await;
+            }
+        }
+
+        if entries.is_some() || now >= self.next_inspection_at {
+            self.start_round(record, chain, entries)?;
+        }
+        Ok(())
+    }
+
+    fn stop_leading(&mut self) {
+        self.marks.clear();
+        self.running = None;
+        self.next_inspection_at = Instant::now();
+        self.fully_inspected = None;
+        *self.backups.uploads.error.lock() = None;
+        *self.backups.uploads.inspection.lock() = None;
+    }
+
+    /// Adds a mark, and returns the chain that it continues. Starts a chain if there is none.
+    async fn mark_logs(&mut self) -> Result<Option<Chain>, UploadError> {
+        let backups = self.backups.clone();
+        let records = &backups.records;
+
+        // Other alerts and the status report a log without a leader.
+        let Some((mark, record)) = take_mark(&backups).await.zip(records.read_local()) else {
+            return Ok(None);
         };
-        self.marks.retain(|waiting| chain.precedes(waiting));
-        add_mark(&mut self.marks, mark.clone());
+        records
+            .check_has_all_logs()
+            .inspect_err(|error| self.note_inspection(&record, Some(error.to_string())))?;
 
-        if !chain.is_behind(&mark.indexes, &records.group) {
-            *backups.uploads.error.lock() = None;
-            return Ok(());
+        let destination = backups.settings.destination.to_string();
+        match records.read_local_chain(&record) {
+            Some(chain) if chain.precedes(&mark) && chain.destination == destination => {
+                self.marks.retain(|waiting| chain.precedes(waiting));
+                add_mark(&mut self.marks, mark);
+                Ok(Some(chain))
+            }
+            chain => {
+                self.marks = vec![mark];
+                self.start_chain(chain.as_ref(), &record).await?;
+                Ok(None)
+            }
         }
-        let is_ready = self.running.is_none() && worker_status == WorkerStatus::Idle;
-        if !is_ready || Instant::now() < self.next_upload_at {
-            return Ok(());
-        }
+    }
 
+    fn is_behind(&self, chain: &Chain) -> bool {
+        let own_log = &self.backups.records.group;
+        let mark = self.marks.last();
+        mark.is_some_and(|mark| chain.is_behind(&mark.indexes, own_log))
+            || self.backups.sources.audit.has_lines_after(&chain.audit)
+    }
+
+    /// Returns the content of the next upload, or `None` if a log no longer has its entries.
+    async fn collect_entries(&self, chain: &Chain) -> Option<NewEntries> {
         let marks = self.marks[..self.marks.len().min(MARKS_PER_UPLOAD_MAX)].to_vec();
-        let last_mark = marks.last().unwrap_or(&mark).clone();
-        match self.open_logs(chain, &last_mark).await {
-            Some(logs) => Ok(self.start_upload(chain, marks, last_mark, logs)?),
-            None => self.start_chain(Some(chain), &record, &mark).await,
-        }
+        let logs = open_logs(&self.backups, chain, marks.last()?).await?;
+        Some(NewEntries { marks, logs })
     }
 
-    /// Returns the current ends of all logs, or `None` if a leader does not confirm one of them.
-    async fn take_mark(&self) -> Option<Mark> {
-        let sources = &self.backups.sources;
-        let logs = sources.node.ask_each(|node| node.groups()).await?.concat();
-
-        let started_ms = sources.clock.now_ms();
-        self.backups.records.wait_until_current(&logs).await.ok()?;
-        let indexes = applied_indexes(&sources.node.metrics().await?);
-
-        Some(Mark {
-            started_ms,
-            ended_ms: sources.clock.now_ms(),
-            indexes,
-        })
-    }
-
-    /// Returns the entries from `chain` to `mark`, or `None` if a log no longer has them.
-    async fn open_logs(&self, chain: &Chain, mark: &Mark) -> Option<Vec<UploadedLog>> {
-        let node = &self.backups.sources.node;
-        let mut logs = Vec::new();
-
-        for (name, uploaded_index) in &chain.indexes {
-            let (after, reader) = node.read_log_after(name, *uploaded_index).await?;
-            logs.push(UploadedLog {
-                name: name.clone(),
-                after,
-                last_index: *mark.indexes.get(name)?,
-                reader,
-            });
-        }
-        Some(logs)
-    }
-
-    /// Starts a chain at `mark`. The coordinator then makes a backup for it.
+    /// Starts a chain at the newest mark. The coordinator then makes a backup for it.
     async fn start_chain(
         &mut self,
         previous: Option<&Chain>,
         record: &Record,
-        mark: &Mark,
     ) -> Result<(), UploadError> {
         let backups = &self.backups;
-        let destination = backups.settings.destination.to_string();
-        let chain = Chain::start(
-            previous,
-            record,
-            mark,
-            destination,
-            backups.settings.interval_s,
-        );
-        self.marks.clear();
+        let settings = &backups.settings;
+        let Some(mark) = std::mem::take(&mut self.marks).pop() else {
+            return Ok(());
+        };
 
+        let destination = settings.destination.to_string();
+        let chain = Chain {
+            // That backup has the audit log up to here.
+            audit: backups.sources.audit.last_positions(),
+            ..Chain::start(previous, record, &mark, destination, settings.interval_s)
+        };
         if backups.records.replace_chain(previous, &chain).await? && previous.is_some() {
             backups.uploads.gaps.fetch_add(1, Relaxed);
             tracing::warn!(
@@ -189,56 +206,42 @@ impl Uploader {
         Ok(())
     }
 
-    fn start_upload(
+    fn start_round(
         &mut self,
-        chain: &Chain,
-        marks: Vec<Mark>,
-        last_mark: Mark,
-        logs: Vec<UploadedLog>,
+        record: Record,
+        chain: Option<Chain>,
+        entries: Option<NewEntries>,
     ) -> io::Result<()> {
+        let now = Instant::now();
+        let interval = match self.backups.settings.upload_interval_s {
+            0 => INSPECTION_INTERVAL,
+            interval_s => Duration::from_secs(interval_s),
+        };
+        self.next_inspection_at = now + interval;
         // The rest of a backlog follows immediately.
-        if marks.len() == self.marks.len() {
-            let interval = Duration::from_secs(self.backups.settings.upload_interval_s);
-            self.next_upload_at = Instant::now() + interval;
+        if entries.is_some() && self.marks.len() <= MARKS_PER_UPLOAD_MAX {
+            self.next_upload_at = now + interval;
         }
 
-        let store = self.open_store(&chain.cluster)?;
-        let keys = self.backups.settings.keys.clone();
-        let data = self.backups.sources.data.clone();
-        let name = UploadName {
-            id: chain.next,
-            until_ms: last_mark.ended_ms,
-        };
-        let head = UploadHead {
-            cluster: chain.cluster.clone(),
-            marks,
-        };
+        let is_full = self.fully_inspected.is_none_or(|(newest, inspected_at)| {
+            newest != record.newest || inspected_at.elapsed() >= FULL_INSPECTION_INTERVAL
+        });
+        let store = self.open_store(&record.cluster);
+        let round = Arc::new(Round {
+            backups: self.backups.clone(),
+            store: store.inspect_err(|error| self.note_unreadable(&record, error))?,
+            progress: Progress::new(),
+            record,
+            chain,
+            is_full,
+        });
 
         let (sender, result) = oneshot::channel();
-        let progress = Progress::new();
-        let task_progress = progress.clone();
-        self.worker.start(&progress, move || {
-            let store = EncryptedStore {
-                store: &*store,
-                keys: keys.as_deref(),
-            };
-            // A full data disk would stop the writes that the uploads are meant to protect.
-            let check_space =
-                |draft: &dyn Draft| DiskReserve::measure(data, draft.is_on_data_disk())?.check();
-            let written = store.write_file_if(&name.to_string(), check_space, |out| {
-                let progress = &task_progress;
-                let out = BufWriter::with_capacity(CHUNK_BYTES, ProgressWriter { out, progress });
-                write_upload(head, &logs, out)
-            });
-            let _ = sender.send(written);
+        let task = round.clone();
+        self.worker.start(&round.progress, move || {
+            drop(sender.send(task.run(entries)))
         });
-
-        self.running = Some(RunningUpload {
-            chain: chain.clone(),
-            last_mark,
-            progress,
-            result,
-        });
+        self.running = Some(RunningRound { round, result });
         Ok(())
     }
 
@@ -252,28 +255,115 @@ impl Uploader {
         Ok(store)
     }
 
-    /// Advances the chain if the worker has published its upload. If that cannot be recorded, the
-    /// next upload repeats the entries.
-    async fn record_finished_upload(&mut self) -> Result<(), UploadError> {
-        let Some(mut upload) = self.running.take() else {
+    /// Records the result of the running round, if it has one by `deadline`.
+    async fn finish_round(&mut self, deadline: Instant) -> Result<(), UploadError> {
+        let Some(mut running) = self.running.take() else {
             return Ok(());
         };
 
-        match upload.result.try_recv() {
-            Ok(result) => result?,
-            Err(TryRecvError::Closed) => return Err(UploadError::Crashed),
-            Err(TryRecvError::Empty) => {
-                upload.progress.check_not_failed()?;
-                self.running = Some(upload);
-                return Ok(());
-            }
+        let result = match timeout_at(deadline, &mut running.result).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) => Err(io::Error::other("the upload's thread has crashed")),
+            Err(_) => match running.round.progress.check_not_failed() {
+                Err(error) => Err(error),
+                Ok(()) => {
+                    self.running = Some(running);
+                    return Ok(());
+                }
+            },
+        };
+
+        let round = &running.round;
+        let report = result.inspect_err(|error| self.note_unreadable(&round.record, error))?;
+        if let Ok(Outcome::Foreign(file)) = &report.outcome {
+            return self.leave_directory(round, file).await;
         }
 
+        self.record_finding(round, &report).await?;
+        self.note_inspection(&round.record, None);
+        match report.outcome? {
+            Outcome::Advanced(chain) => self.advance_chain(round, &chain).await?,
+            Outcome::Gap => {
+                self.start_chain(round.chain.as_ref(), &round.record)
+                    .await?
+            }
+            // A failed upload is still outstanding after a round that has only inspected.
+            _ if round
+                .chain
+                .as_ref()
+                .is_some_and(|chain| self.is_behind(chain)) =>
+            {
+                return Ok(());
+            }
+            Outcome::Unchanged | Outcome::Foreign(_) => {}
+        }
+        *self.backups.uploads.error.lock() = None;
+        Ok(())
+    }
+
+    fn note_unreadable(&self, record: &Record, error: &io::Error) {
+        self.note_inspection(record, Some(format!("backup.destination: {error}")));
+    }
+
+    fn note_inspection(&self, record: &Record, error: Option<String>) {
+        *self.backups.uploads.inspection.lock() = Some(Inspected {
+            cluster: record.cluster.clone(),
+            error,
+        });
+    }
+
+    async fn record_finding(&mut self, round: &Round, report: &Report) -> Result<(), RecordError> {
+        let record = &round.record;
+        // The retention of a running attempt deletes files that the record still names.
+        if record.attempt.is_some() || record.defect.is_some() {
+            return Ok(());
+        }
+
+        if let Finding::Missing(file) = &report.finding {
+            let reason = format!("{file} is missing");
+            self.backups
+                .report_defect(record, &reason, report.has_backups)
+                .await?;
+        } else if round.is_full && report.outcome.is_ok() {
+            self.fully_inspected = Some((record.newest, Instant::now()));
+        }
+        Ok(())
+    }
+
+    /// Continues in a new directory, unless this node's record or chain was stale.
+    async fn leave_directory(&mut self, round: &Round, file: &str) -> Result<(), UploadError> {
         let backups = &self.backups;
-        let chain = upload.chain.after_upload(&upload.last_mark);
+        let records = &backups.records;
+        *backups.uploads.inspection.lock() = None;
+        self.next_inspection_at = Instant::now();
+        self.next_upload_at = Instant::now();
+
+        let record = records.read_current().await?;
+        if round.chain.is_some() && records.read_local_chain(&record) != round.chain {
+            return Ok(());
+        }
+
+        let random = diwan_core_random::random() as u16;
+        let forked = round.record.after_fork(file, backups.now_s(), random);
+        if records.replace(&round.record, &forked).await? {
+            backups.forks.fetch_add(1, Relaxed);
+            tracing::warn!(
+                file,
+                old_directory = round.record.cluster,
+                directory = forked.cluster,
+                "another history of this cluster, such as a reverted disk or a clone, has written \
+                 to the directory of the backups; they continue in a new directory"
+            );
+        }
+        Ok(())
+    }
+
+    /// If the chain cannot be recorded, the next round finds the upload.
+    async fn advance_chain(&mut self, round: &Round, chain: &Chain) -> Result<(), RecordError> {
+        let backups = &self.backups;
         if backups
             .records
-            .replace_chain(Some(&upload.chain), &chain)
+            .replace_chain(round.chain.as_ref(), chain)
             .await?
         {
             tracing::debug!(
@@ -282,7 +372,6 @@ impl Uploader {
             );
             self.marks.retain(|mark| mark.ended_ms > chain.until_ms);
             backups.uploads.completed.fetch_add(1, Relaxed);
-            *backups.uploads.error.lock() = None;
         }
         Ok(())
     }
@@ -291,11 +380,15 @@ impl Uploader {
         let status = &self.backups.uploads;
         status.failures.fetch_add(1, Relaxed);
         self.next_upload_at = Instant::now() + RETRY_DELAY;
+        self.next_inspection_at = self.next_upload_at;
 
         // The reason names the file, so it differs between the attempts.
         let error = error.to_string();
         if status.error.lock().replace(error.clone()).is_none() {
-            tracing::warn!(error, "cannot upload the logs; the upload will be retried");
+            tracing::warn!(
+                error,
+                "cannot use backup.destination; the node will try again"
+            );
         }
     }
 }

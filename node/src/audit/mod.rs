@@ -3,13 +3,23 @@
 //! It records changes made through the admin API and through the client ports of roles. On client
 //! ports, only requests that change definitions, rules, users, topics or settings are recorded.
 //! Ordinary client traffic is not.
+//!
+//! Each `line` has the hash of the one before it. A node's `store` has one such chain for each
+//! `kind` of change, and `replication` adds copies of the other nodes' chains.
 
-use std::fs::{self, File, OpenOptions};
+mod chain_file;
+mod collector;
+mod kind;
+mod line;
+mod reader;
+mod replication;
+mod store;
+#[cfg(test)]
+mod tests;
+mod unchained;
+
 use std::future::Future;
-use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
@@ -20,17 +30,17 @@ use axum::response::{IntoResponse as _, Response};
 use diwan_core_auth::Principal;
 use diwan_service_role::ChangeFailed;
 use diwan_storage_runtime::NodeClock;
-use diwan_wire_admin::ListQuery;
-use diwan_wire_admin::node::{AuditAction, AuditEntry, AuditLog};
+use diwan_wire_admin::node::{AuditAction, AuditEntry};
 use diwan_wire_nacos::Parameters;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
 use super::admin::changes::details::{describe_with_details, has_details};
 use super::local_user::connection_owner_name;
+use kind::{DailyCounts, Kind};
+pub(crate) use replication::{AuditCopier, CopyError};
+pub(crate) use store::{AuditStore, Positions};
 
-/// Size at which the audit file is rotated. Rotation overwrites the previously rotated file.
-const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Maximum length of a recorded path, in characters. Longer paths are truncated.
 const PATH_CHARS_MAX: usize = 1_000;
 /// Maximum size of an audited form body, which may contain configurations or rules.
@@ -85,128 +95,37 @@ const RECORDED_PARAMETERS: [&str; 31] = [
 pub(crate) struct Audit {
     listener: SocketAddr,
     clock: NodeClock,
-    directory: Arc<PathBuf>,
-    file: Arc<Mutex<AuditFileState>>,
-    /// Number of lines that have been synced to disk.
-    synced: Arc<Mutex<u64>>,
-}
-
-/// Write state of the audit files.
-#[derive(Default)]
-struct AuditFileState {
-    /// The current file and its size in bytes.
-    file: Option<(Arc<File>, u64)>,
-    /// Number of lines written since the node started.
-    lines: u64,
+    kind: Kind,
+    counts: Arc<Mutex<DailyCounts>>,
+    pub(crate) store: Arc<AuditStore>,
 }
 
 impl Audit {
     /// Creates a handle for the admin API, which listens on `listener`.
-    pub(crate) fn new(data: &std::path::Path, listener: SocketAddr, clock: NodeClock) -> Self {
+    pub(crate) fn new(store: AuditStore, listener: SocketAddr, clock: NodeClock) -> Self {
         Self {
             listener,
             clock,
-            directory: Arc::new(data.join("audit")),
-            file: Arc::default(),
-            synced: Arc::default(),
+            kind: Kind::Admin,
+            counts: Arc::default(),
+            store: Arc::new(store),
         }
     }
 
-    /// Returns a handle to the same log for another listening port.
+    /// Returns a handle to the same log for the port of a role.
     pub(crate) fn for_listener(&self, listener: SocketAddr) -> Self {
         Self {
             listener,
+            kind: Kind::Client,
             ..self.clone()
         }
     }
 
-    /// Appends an entry.
-    ///
-    /// If `should_sync` is true, the entry is on disk when this returns. Otherwise it survives a
-    /// process crash, but reaches the disk only when the OS flushes it.
-    fn write(&self, entry: &AuditEntry, should_sync: bool) -> io::Result<()> {
-        let line = self.append(&(serde_json::to_string(entry)? + "\n"))?;
-        if !should_sync {
-            return Ok(());
-        }
-
-        let mut synced = self.synced.lock();
-        if *synced < line {
-            // Group commit: one sync also covers the lines that other threads have appended
-            // meanwhile.
-            let (file, lines) = {
-                let written = self.file.lock();
-                let file = written.file.as_ref().map(|(file, _)| file.clone());
-                (file, written.lines)
-            };
-            file.map_or(Ok(()), |file| file.sync_data())?;
-            *synced = lines;
-        }
-
-        Ok(())
-    }
-
-    /// Appends a line, rotating the file if it is full. Returns the line's sequence number.
-    fn append(&self, line: &str) -> io::Result<u64> {
-        let mut written = self.file.lock();
-        let path = self.directory.join("changes.jsonl");
-        if let Some((old, _)) = written.file.take_if(|(_, bytes)| *bytes >= FILE_BYTES_MAX) {
-            old.sync_data()?;
-            fs::rename(&path, self.directory.join("changes.old.jsonl"))?;
-        }
-
-        let (file, bytes) = match &mut written.file {
-            Some(open) => open,
-            none => {
-                diwan_core_directories::create_durably(&self.directory)?;
-                let mut options = OpenOptions::new();
-                let file = options.append(true).create(true).mode(0o600).open(&path)?;
-                diwan_core_directories::sync_parent(&path)?;
-                let bytes = file.metadata()?.len();
-                none.insert((Arc::new(file), bytes))
-            }
-        };
-
-        (&**file).write_all(line.as_bytes())?;
-        *bytes += line.len() as u64;
-        written.lines += 1;
-        Ok(written.lines)
-    }
-
-    /// Returns a page of the matching changes. The offset counts from the newest change.
-    pub(crate) fn read_page(
-        &self,
-        query: &ListQuery,
-        is_wanted: impl Fn(&AuditEntry) -> bool,
-    ) -> AuditLog {
-        let mut entries_found = std::collections::VecDeque::new();
-        let mut total = 0;
-
-        for name in ["changes.old.jsonl", "changes.jsonl"] {
-            let Ok(file) = File::open(self.directory.join(name)) else {
-                continue;
-            };
-            // A corrupt line must not hide the later ones.
-            let lines = BufReader::new(file).split(b'\n').map_while(Result::ok);
-            let lines = lines.map(|line| String::from_utf8_lossy(&line).into_owned());
-            // The last line may be incomplete.
-            let lines = lines.filter(|line| query.matches(line));
-            let entries = lines.filter_map(|line| serde_json::from_str(&line).ok());
-            for entry in entries.filter(&is_wanted) {
-                total += 1;
-                entries_found.push_back(entry);
-                if entries_found.len() > query.end() {
-                    entries_found.pop_front();
-                }
-            }
-        }
-
-        entries_found.truncate(entries_found.len().saturating_sub(query.offset));
-        AuditLog {
-            changes: entries_found.into(),
-            more: total > query.end(),
-            total: Some(total),
-            warnings: Vec::new(),
+    /// Returns a handle to the same log for the node port, whose changes come from operators.
+    pub(crate) fn for_node_port(&self, listener: SocketAddr) -> Self {
+        Self {
+            listener,
+            ..self.clone()
         }
     }
 }
@@ -334,7 +253,9 @@ impl Audit {
 
     /// Records a change. A write failure is logged and does not fail the change.
     fn record_entry(&self, entry: &AuditEntry, should_sync: bool) {
-        if let Err(error) = self.write(entry, should_sync) {
+        let time_us = self.clock.read().wall_us;
+        let kind = self.counts.lock().classify(self.kind, entry, time_us);
+        if let Err(error) = self.store.write(kind, entry, time_us, should_sync) {
             let what = &entry.what;
             tracing::error!(%error, %what, "failed to write a change to the audit log");
         }
@@ -463,175 +384,4 @@ pub(crate) fn is_audited_client_change(method: &Method, path: &str) -> bool {
     crate::ROLES
         .iter()
         .any(|role| (role.is_audited)(method, path))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn change_entry(what: impl Into<String>) -> AuditEntry {
-        AuditEntry {
-            what: what.into(),
-            ..AuditEntry::default()
-        }
-    }
-
-    impl Audit {
-        fn last_entries(&self, limit: usize, contains: &str) -> Vec<AuditEntry> {
-            self.read_page(&ListQuery::new(contains, Some(limit)), |_| true)
-                .changes
-        }
-    }
-
-    #[tokio::test]
-    async fn change_is_recorded_when_the_client_disconnects() {
-        let root = tempfile::tempdir().unwrap();
-        let address = "127.0.0.1:1".parse().unwrap();
-        let audit = Audit::new(root.path(), address, NodeClock::default());
-        let request = Request::post("/cluster/add").extension(Principal::application("ann"));
-        let request = request.body(Body::empty()).unwrap();
-        let change = audit.audit_admin_request(address, request, |_| std::future::pending());
-        assert!(
-            tokio::time::timeout(std::time::Duration::ZERO, change)
-                .await
-                .is_err()
-        );
-        assert_eq!(
-            audit.last_entries(1, "ann")[0].outcome,
-            STATUS_CLIENT_DISCONNECTED
-        );
-    }
-
-    #[test]
-    fn changes_are_found_after_a_restart() {
-        let root = tempfile::tempdir().unwrap();
-        let audit = Audit::new(
-            root.path(),
-            "127.0.0.1:1".parse().unwrap(),
-            NodeClock::default(),
-        );
-
-        assert!(audit.last_entries(5, "").is_empty());
-        for number in 0..7 {
-            audit
-                .write(&change_entry(format!("/x/{number}\n")), true)
-                .unwrap();
-        }
-
-        let reopened = Audit::new(
-            root.path(),
-            "127.0.0.1:1".parse().unwrap(),
-            NodeClock::default(),
-        );
-        reopened.write(&change_entry("last"), false).unwrap();
-        let last = reopened.last_entries(3, "");
-        assert_eq!(last.len(), 3);
-        assert_eq!((&*last[0].what, &*last[2].what), ("/x/5\n", "last"));
-        assert_eq!(reopened.last_entries(9, "/x/").len(), 7);
-
-        let query = ListQuery {
-            offset: 1,
-            ..ListQuery::new("/x/", Some(2))
-        };
-        let page = reopened.read_page(&query, |_| true);
-        let names: Vec<&str> = page.changes.iter().map(|entry| entry.what.trim()).collect();
-        assert_eq!(
-            (names, page.more, page.total),
-            (vec!["/x/4", "/x/5"], true, Some(7))
-        );
-    }
-
-    #[test]
-    fn concurrent_changes_are_all_recorded() {
-        let root = tempfile::tempdir().unwrap();
-        let audit = Audit::new(
-            root.path(),
-            "127.0.0.1:1".parse().unwrap(),
-            NodeClock::default(),
-        );
-
-        std::thread::scope(|scope| {
-            for who in 0..8 {
-                let audit = &audit;
-                scope.spawn(move || {
-                    for what in 0..20 {
-                        let entry = change_entry(format!("{who}/{what}"));
-                        audit.write(&entry, true).unwrap();
-                        assert!(*audit.synced.lock() > what);
-                    }
-                });
-            }
-        });
-
-        assert_eq!(audit.last_entries(200, "").len(), 160);
-    }
-
-    #[test]
-    fn ordinary_client_traffic_is_not_audited() {
-        let get = Method::GET;
-        let post = Method::POST;
-        for (method, path, expected) in [
-            (&post, "/saga/v1/sagas", false),
-            (&post, "/saga/v1/sagas/7/compensate", true),
-            (&post, "/saga/v1/machines", true),
-            (&get, "/saga/v1/machines", false),
-            (
-                &Method::PUT,
-                "/api/v1/console/globalSession/stopGlobalSession",
-                true,
-            ),
-            (&post, "/api/v1/auth/login", false),
-            (&Method::PUT, "/job/v1/jobs/interest", true),
-            (&post, "/job/v1/jobs/interest/trigger", false),
-            (&post, "/job/v1/jobs/login/pause", true),
-            (&post, "/xxl-job-admin/api/callback", false),
-            (&post, "/nacos/v1/cs/configs", true),
-            (&post, "/nacos/v1/cs/configs/listener", false),
-            (&post, "/nacos/v1/ns/instance", false),
-            (&get, "/setRules", true),
-            (&get, "/getRules", false),
-            (&post, "/v1/traces", false),
-        ] {
-            assert_eq!(
-                is_audited_client_change(method, path),
-                expected,
-                "{method} {path}"
-            );
-        }
-    }
-
-    #[tokio::test]
-    async fn form_identifiers_are_recorded_without_the_content() {
-        let root = tempfile::tempdir().unwrap();
-        let audit = Audit::new(
-            root.path(),
-            "127.0.0.1:1".parse().unwrap(),
-            NodeClock::default(),
-        );
-
-        let body = "dataId=shop.yaml&group=a%20b&content=secret";
-        let from: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        let request = Request::post("/nacos/v1/cs/configs?tenant=x")
-            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .extension(ConnectInfo(from))
-            .body(Body::from(body));
-
-        let handler = async |request: Request| {
-            let received = to_bytes(request.into_body(), 1_000).await.unwrap();
-            assert_eq!(received, body);
-            let mut response = StatusCode::ACCEPTED.into_response();
-            response
-                .extensions_mut()
-                .insert(Principal::application("ann"));
-            response
-        };
-
-        audit.audit_client_request(request.unwrap(), handler).await;
-        let last = audit.last_entries(5, "").remove(0);
-        let expected = "/nacos/v1/cs/configs?tenant=x&group=a b&dataId=shop.yaml";
-        assert_eq!(
-            (&*last.what, last.who.as_deref(), last.outcome),
-            (expected, Some("ann"), 202)
-        );
-    }
 }
