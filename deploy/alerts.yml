@@ -173,6 +173,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The attempts at a scheduled backup are failing"
+      - alert: DiwanBackupUnrestorable
+        expr: max(diwan_backup_verification_failing) > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "The backup destination lacks files, has corrupt ones, or cannot be verified"
+      - alert: DiwanBackupUnverified
+        # Without uploads, the verified moment is that of a backup.
+        expr: max(diwan_backup_verify_interval_seconds) unless min(diwan_backup_verified_age_seconds) < max(diwan_backup_verify_interval_seconds) + 1.5 * max(diwan_backup_interval_seconds)
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "No recent moment has been verified to be restorable from the backups"
       - alert: DiwanBackupUploadLagging
         expr: max(diwan_backup_upload_age_seconds) > 180
         for: 2m

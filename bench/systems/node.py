@@ -11,6 +11,7 @@ from runner.results import DIWAN, Figure, Figures
 from testkit import Node
 
 from .mq import parse_sends, send
+from .restore import compare_restores
 
 METHOD = """A node with all roles and the default settings. The first start writes and syncs 256 MiB, which is a segment and a reserve for
 each of the two logs. A restart reads the rest of each log's last segment. The idle memory includes the mapped pages of the binary."""
@@ -65,6 +66,7 @@ def measure_sends_during_backups(run: Run, node: Node) -> Figures:
 
 def measure(run: Run) -> None:
     run.compare("Node", {DIWAN: partial(measure_start, run)})
+    compare_restores(run)
 
     node = run.start_node(None)
     run.compare("Queue", {DIWAN: partial(measure_sends, run, node), "During backups": partial(measure_sends_during_backups, run, node)})

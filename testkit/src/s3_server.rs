@@ -27,6 +27,10 @@ pub struct S3State {
     /// The content of each object, by its key.
     pub objects: BTreeMap<String, Vec<u8>>,
     pub health: S3Health,
+    /// Whether writes with a checksum get the status 501, as from some compatible stores.
+    pub rejects_checksums: bool,
+    /// Requests for this key get the status 403.
+    pub denied_key: Option<String>,
     /// The number of GET requests for objects.
     pub reads: usize,
     /// The number of requests that were left without a response.
@@ -83,6 +87,7 @@ struct Request {
     query: BTreeMap<String, String>,
     /// The first and the last requested byte.
     range: Option<(usize, usize)>,
+    has_checksum: bool,
     body: Vec<u8>,
 }
 
@@ -130,6 +135,7 @@ fn read_request(input: &mut BufReader<&TcpStream>) -> io::Result<Request> {
             .to_owned(),
         query: parameters.collect(),
         range: range.map(|(first, last)| (first.parse().unwrap(), last.parse().unwrap())),
+        has_checksum: header("x-amz-checksum-").is_some(),
         body,
     })
 }
@@ -183,6 +189,8 @@ impl S3State {
 
         let has_parameter = |name| request.query.contains_key(name);
         Some(match &*request.method {
+            _ if self.rejects_checksums && request.has_checksum => Response::new(501, ""),
+            _ if self.denied_key.as_ref() == Some(&request.key) => Response::new(403, ""),
             _ if has_parameter("list-type") => self.list_objects(&request),
             _ if has_parameter("uploads") || has_parameter("uploadId") => {
                 self.handle_multipart(request)

@@ -23,7 +23,7 @@ const AGE: &str = "diwan_backup_upload_age_seconds";
 const AGE_HEADER: &[u8] = b"age-encryption.org/v1\n";
 
 /// Describes a node with one role, whose snapshots compact the whole log.
-fn node_with_role(role: &str) -> NodeBuilder {
+pub(crate) fn node_with_role(role: &str) -> NodeBuilder {
     node_builder()
         .args(disable_roles_except(&[role]))
         .env("DIWAN__WAL__SEGMENT_BYTES", 16 << 20)
@@ -31,7 +31,7 @@ fn node_with_role(role: &str) -> NodeBuilder {
 }
 
 /// Describes a node that uploads every second, and keeps two hourly backups.
-fn uploading_node(role: &str, destination: impl ToString) -> NodeBuilder {
+pub(crate) fn uploading_node(role: &str, destination: impl ToString) -> NodeBuilder {
     let builder = node_with_role(role)
         .env("DIWAN__BACKUP__DESTINATION", destination)
         .env("DIWAN__BACKUP__INTERVAL_MINUTES", INTERVAL_S / 60)
@@ -51,14 +51,14 @@ pub(crate) fn run_diwan(arguments: &[&str]) -> Result<String, String> {
 }
 
 #[track_caller]
-fn assert_fails(result: Result<String, String>, expected: &str) {
+pub(crate) fn assert_fails(result: Result<String, String>, expected: &str) {
     let error = result.unwrap_err();
     assert!(error.contains(expected), "{error}");
 }
 
 /// The data directory and the host of a restored node.
 pub(crate) struct RestoredCopy {
-    data: PathBuf,
+    pub(crate) data: PathBuf,
     host: String,
 }
 
@@ -86,7 +86,7 @@ impl RestoredCopy {
 
 /// Restores a copy with the configuration role, and returns the content of its item.
 #[track_caller]
-fn restored_content(root: &Path, arguments: &[&str]) -> Value {
+pub(crate) fn restored_content(root: &Path, arguments: &[&str]) -> Value {
     let copy = RestoredCopy::new(root);
     let output = copy.restore(arguments).unwrap();
     assert!(output.contains("\nReached 20"), "{output}");

@@ -7,6 +7,7 @@ mod advertise;
 mod alerts;
 mod backup;
 mod backup_copies;
+mod backup_destination;
 mod backup_schedule;
 mod backup_uploads;
 mod call;

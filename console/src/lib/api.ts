@@ -271,6 +271,12 @@ export interface ClusterStatus {
   zones?: ClusterZone[] | null;
   /** The standbys, if there are any. They are not among the `nodes`. */
   standbys?: ClusterStandby[] | null;
+  /** The path or the URL, without its options, of the directory that has the scheduled backups. */
+  backup_directory?: string | null;
+  /** The newest moment that a verification has restored from that directory. */
+  backup_verified_ms?: number | null;
+  /** The problems of the scheduled backups, if they are enabled. They are not among the `troubles`. */
+  backup_problems?: string[] | null;
 }
 
 export interface ClusterZone {

@@ -216,7 +216,7 @@ async fn warnings_after_change(
         && rows.iter().any(|row| row.changed)
     {
         notes.push(format!(
-            "The metric samples, traces and audit log that {old} has stored are not replicated, so \
+            "The metric samples and traces that {old} has stored are not replicated, so \
              queries and alert rules no longer include them. They remain in its data directory."
         ));
     }

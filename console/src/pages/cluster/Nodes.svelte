@@ -33,6 +33,14 @@
   <Stat label={m.faultTolerance} value={cluster.may_fail} hint={m.toleranceHint} />
   <Stat label={m.withLeader} value="{cluster.groups.filter((group) => group.leader).length} / {cluster.groups.length}" />
   <Stat label={m.lastBackup} value={backupMs ? formatRelative(backupMs, clock.now) : list.data ? m.never : DASH} />
+  {#if cluster.backup_directory}
+    <Stat
+      label={m.verifiedBackup}
+      value={cluster.backup_verified_ms ? formatRelative(cluster.backup_verified_ms, clock.now) : DASH}
+      hint={cluster.backup_directory}
+      tone={cluster.backup_problems?.length ? "bad" : undefined}
+    />
+  {/if}
 </div>
 <Table label={m.nodes} rows={cluster.nodes} {columns} key={({ node }) => node}>
   {#snippet row({ node, zone, alive, silent_ms, leads, behind })}

@@ -13,6 +13,7 @@ export const m = defineMessages({
   toleranceHint: ["Nodes that may fail", "不影响服务的最大故障节点数"],
   withLeader: ["Groups with a leader", "有 Leader 的组"],
   lastBackup: ["Last backup", "最近备份"],
+  verifiedBackup: ["Backups verified up to", "备份已验证至"],
   never: ["Never", "从未备份"],
   up: ["Up", "在线"],
   down: ["Down", "离线"],

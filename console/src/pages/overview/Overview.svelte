@@ -27,7 +27,12 @@
     {:else if resource.data}<Badge tone="good">{m.noProblems}</Badge>{/if}
   {/snippet}
   {#snippet actions()}
-    {#if resource.data?.nodes}
+    {#if resource.data?.cluster?.backup_directory}
+      {@const verifiedMs = resource.data.cluster.backup_verified_ms}
+      <a class="muted small" href={href("cluster")}>
+        {verifiedMs ? m.verifiedBackup(formatRelative(verifiedMs, clock.now)) : m.unverifiedBackup}
+      </a>
+    {:else if resource.data?.nodes}
       <a class="muted small" href={href("cluster")}>{backupMs ? m.lastBackup(formatRelative(backupMs, clock.now)) : m.noBackup}</a>
     {/if}
   {/snippet}

@@ -60,6 +60,10 @@ export const m = defineMessages({
   oldBackup: [(age: string) => `The last backup is ${age} old`, (age) => `最近一次备份是在 ${age}前`],
   backupAdvice: ["Check the job that runs diwan backup.", "请检查执行 diwan backup 的定时任务。"],
   lastBackup: [(when: string) => `Last backup: ${when}`, (when) => `最近备份：${when}`],
+  verifiedBackup: [(when: string) => `Backups verified up to ${when}`, (when) => `备份已验证至：${when}`],
+  unverifiedBackup: ["The backups are not verified yet", "备份尚未验证"],
+  backupProblems: ["The scheduled backups have a problem", "定时备份存在问题"],
+  backupProblemsAdvice: ["Check backup.destination, and run diwan backup FILE.", "请检查 backup.destination，并执行 diwan backup FILE。"],
   noBackup: ["No backup has been made", "尚未备份"],
 
   unavailable: [

@@ -37,7 +37,7 @@ function problem<T>(affected: Affected<T>, card: Card, describe: (item: T) => It
 
 export const lastBackupMs = (nodes: NodeDetails[] | null) => Math.max(0, ...(nodes ?? []).map((node) => node.last_backup_ms ?? 0));
 
-function clusterProblems({ nodes, groups, troubles }: ClusterStatus): Problem[] {
+function clusterProblems({ nodes, groups, troubles, backup_problems }: ClusterStatus): Problem[] {
   const card = { tone: "bad", href: href("cluster") } as const;
   const down = nodes.filter((node) => node.alive === false);
   const leaderless = groups.filter((group) => !group.leader);
@@ -53,6 +53,9 @@ function clusterProblems({ nodes, groups, troubles }: ClusterStatus): Problem[] 
       detail: silent_ms ? m.silentFor(formatAge(silent_ms)) : null,
     })),
     ...problem(others, { ...card, id: "cluster", title: m.clusterProblems, advice: m.clusterAdvice }, (name) => ({ name })),
+    ...problem(backup_problems ?? null, { ...card, id: "backups", title: m.backupProblems, advice: m.backupProblemsAdvice }, (name) => ({
+      name,
+    })),
   ];
 }
 

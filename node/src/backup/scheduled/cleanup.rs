@@ -87,8 +87,10 @@ impl DestinationTask {
     }
 }
 
-fn read_manifest(store: &dyn Store, name: BackupName) -> io::Result<Manifest> {
+pub(super) fn read_manifest(store: &dyn Store, name: BackupName) -> io::Result<Manifest> {
     let file = name.manifest_file();
-    let manifest = serde_json::from_reader(BufReader::new(store.open(&file)?));
-    manifest.map_err(|error| io::Error::other(format!("{file}: {error}")))
+    serde_json::from_reader(BufReader::new(store.open(&file)?)).map_err(|error| {
+        let kind = error.io_error_kind().unwrap_or(io::ErrorKind::InvalidData);
+        io::Error::new(kind, format!("{file}: {error}"))
+    })
 }

@@ -107,15 +107,23 @@ impl Coordinator {
         let interval_s = backups.settings.interval_s;
         let mut first_upload = None;
 
+        // The delay after failures that have started no attempt ends with their cause.
+        let inspection = backups.uploads.inspection.lock().clone();
+        let is_readable = inspection.is_some_and(|last| last.error.is_none());
+        let mut schedule = record.clone();
+        schedule
+            .failure
+            .take_if(|_| is_readable && record.failed_attempts == 0);
+
         let step = if backups.settings.has_uploads() {
             // The uploader is about to replace a chain of another destination.
             let destination = backups.settings.destination.to_string();
             let chain = records.read_local_chain(&record);
             let chain = chain.filter(|chain| chain.destination == destination);
             first_upload = chain.as_ref().map(|chain| chain.next);
-            next_step_with_uploads(&record, chain.as_ref(), interval_s, backups.now_s())
+            next_step_with_uploads(&schedule, chain.as_ref(), interval_s, backups.now_s())
         } else {
-            next_step(&record, interval_s, backups.now_s())
+            next_step(&schedule, interval_s, backups.now_s())
         };
 
         match step {

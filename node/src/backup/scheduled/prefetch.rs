@@ -27,7 +27,7 @@ struct Queue<'a> {
 }
 
 impl<'a> PrefetchingStore<'a> {
-    /// `names` are the files that will be opened in this order, between any others.
+    /// `names` are the files that will be opened in this order, after any others.
     pub(super) fn new(directory: &'a BackupDirectory, names: &'a [String]) -> Self {
         let queue = Queue {
             requested: VecDeque::new(),
@@ -41,7 +41,11 @@ impl<'a> PrefetchingStore<'a> {
 
     fn open_raw(&self, name: &str) -> io::Result<OpenFile> {
         let mut queue = self.queue.borrow_mut();
-        while queue.requested.len() < CONCURRENT_FILES_MAX
+        let has_started =
+            !queue.requested.is_empty() || queue.remaining.first().is_some_and(|next| next == name);
+
+        while has_started
+            && queue.requested.len() < CONCURRENT_FILES_MAX
             && let Some((next, rest)) = queue.remaining.split_first()
         {
             let store = self.directory.store.clone();

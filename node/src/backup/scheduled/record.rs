@@ -24,8 +24,6 @@ pub(super) struct Record {
     pub(super) attempt: Option<Attempt>,
     /// The last failure since the newest backup.
     pub(super) failure: Option<Failure>,
-    /// The first upload that the newest backup needs, if that is known.
-    pub(super) first_upload: Option<UploadId>,
     /// The number of failed attempts since the newest backup, each of which may have left a file.
     pub(super) failed_attempts: u32,
     /// Whether such a file may have the sequence number of the newest backup.
@@ -90,7 +88,6 @@ impl Record {
             newest: Some(name),
             attempt: None,
             failure: None,
-            first_upload: attempt.and_then(|attempt| attempt.first_upload),
             failed_attempts: 0,
             may_have_twin: self.failed_attempts > adopted_files,
             defect: None,

@@ -36,13 +36,18 @@ pub(super) fn inspect_backups(record: &Record, backups: &[BackupName]) -> Findin
 }
 
 /// Returns the oldest upload that an inspection looks for. A quick one needs only the last.
-pub(super) fn first_inspected_upload(record: &Record, chain: &Chain, is_full: bool) -> UploadId {
+/// `first_needed` is the first upload after the newest backup.
+pub(super) fn first_inspected_upload(
+    first_needed: Option<UploadId>,
+    chain: &Chain,
+    is_full: bool,
+) -> UploadId {
     let last = UploadId {
         number: chain.next.number.saturating_sub(1),
         ..chain.next
     };
 
-    match record.first_upload {
+    match first_needed {
         Some(first) if first.chain == chain.next.chain && is_full => first,
         Some(first) if first.chain == chain.next.chain => first.max(last),
         _ => chain.next,
@@ -154,11 +159,7 @@ mod tests {
             (3, false, &[(4, 40), (5, 50)], "consistent"),
             (3, false, &[(4, 40), (5, 50), (6, 60)], "foreign"),
         ] {
-            let record = Record {
-                first_upload: Some(id(backup_start)),
-                ..Record::default()
-            };
-            let first = first_inspected_upload(&record, &chain, is_full);
+            let first = first_inspected_upload(Some(id(backup_start)), &chain, is_full);
             let finding =
                 inspect_uploads(&chain, first, &Vec::from_iter(uploads.iter().map(upload)));
             assert_eq!(

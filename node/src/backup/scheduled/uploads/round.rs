@@ -4,22 +4,24 @@
 //! directory. Both histories then claim one position in the chain. The node therefore looks for
 //! other uploads at that position before and after it writes, and compares them with its own logs.
 
+use std::io::ErrorKind::{InvalidData, NotFound};
 use std::io::{self, BufReader, BufWriter};
 use std::sync::Arc;
 
 use diwan_core_cold::ColdSort as _;
 use diwan_storage_backup::{
-    FileStore as _, Mark, UploadHead, UploadId, UploadLink, UploadedLog, compare_upload,
-    write_upload,
+    FileStore as _, Mark, SHARED_DIRECTORY, UploadHead, UploadId, UploadLink, UploadedLog,
+    compare_upload, write_upload,
 };
 
 use super::inspection::{Finding, first_inspected_upload, inspect_backups, inspect_uploads};
 use super::{Chain, open_logs, take_mark};
 use crate::backup::CHUNK_BYTES;
 use crate::backup::scheduled::ScheduledBackups;
+use crate::backup::scheduled::cleanup::read_manifest;
 use crate::backup::scheduled::name::{UPLOAD_DIRECTORY, UploadName, upload_prefix};
 use crate::backup::scheduled::record::Record;
-use crate::backup::scheduled::retention::complete_backups;
+use crate::backup::scheduled::retention::{Manifest, complete_backups};
 use crate::backup::scheduled::source::DiskReserve;
 use crate::backup::scheduled::store::{Draft, EncryptedStore, Store};
 use crate::backup::scheduled::worker::{Progress, ProgressReader, ProgressWriter};
@@ -41,14 +43,16 @@ pub(super) struct Round {
     /// The record and the chain were read before the round.
     pub(super) record: Record,
     pub(super) chain: Option<Chain>,
-    /// Whether to look for all uploads since the newest backup.
-    pub(super) is_full: bool,
+    /// The manifest of the newest backup. Without it, the inspection is a full one, which reads it
+    /// and looks for all of the backup's segments and uploads.
+    pub(super) manifest: Option<Arc<Manifest>>,
 }
 
 /// The result of a round that could list the directory.
 pub(super) struct Report {
     pub(super) finding: Finding,
     pub(super) has_backups: bool,
+    pub(super) manifest: Arc<Manifest>,
     pub(super) outcome: io::Result<Outcome>,
 }
 
@@ -67,25 +71,64 @@ impl Round {
         let backups = complete_backups(&self.store.list_children()?);
         let mut finding = inspect_backups(&self.record, &backups);
 
+        let manifest = match &self.manifest {
+            Some(manifest) => manifest.clone(),
+            None => Arc::new(self.inspect_manifest(&mut finding)?),
+        };
+
         let outcome = match (&finding, &self.chain) {
             (Finding::Foreign(file), _) => Ok(Outcome::Foreign(file.clone())),
-            (_, Some(chain)) => self.continue_chain(chain, entries, &mut finding),
+            (_, Some(chain)) => self.continue_chain(chain, &manifest, entries, &mut finding),
             (_, None) => Ok(Outcome::Unchanged),
         };
         Ok(Report {
             finding,
             has_backups: !backups.is_empty(),
+            manifest,
             outcome,
         })
+    }
+
+    /// Reads the manifest of the newest backup, and looks for its segments.
+    fn inspect_manifest(&self, finding: &mut Finding) -> io::Result<Manifest> {
+        let Some(newest) = self
+            .record
+            .newest
+            .filter(|_| *finding == Finding::Consistent)
+        else {
+            return Ok(Manifest::default());
+        };
+
+        self.progress.advance()?;
+        let manifest = match read_manifest(&*self.store, newest) {
+            Err(error) if [NotFound, InvalidData].contains(&error.kind()) => {
+                *finding = Finding::Missing(newest.manifest_file());
+                return Ok(Manifest::default());
+            }
+            manifest => manifest?,
+        };
+
+        let mut missing = manifest.segments.clone();
+        if !missing.is_empty() {
+            self.progress.advance()?;
+            for segment in self.store.list_after(SHARED_DIRECTORY, SHARED_DIRECTORY)? {
+                missing.remove(&segment);
+            }
+        }
+        if let Some(segment) = missing.pop_first() {
+            *finding = Finding::Missing(segment);
+        }
+        Ok(manifest)
     }
 
     fn continue_chain(
         &self,
         chain: &Chain,
+        manifest: &Manifest,
         entries: Option<NewEntries>,
         finding: &mut Finding,
     ) -> io::Result<Outcome> {
-        let first = first_inspected_upload(&self.record, chain, self.is_full);
+        let first = first_inspected_upload(manifest.first_upload, chain, self.manifest.is_none());
         let uploads = self.list_uploads(first)?;
         match inspect_uploads(chain, first, &uploads) {
             Finding::Foreign(file) => return Ok(Outcome::Foreign(file)),

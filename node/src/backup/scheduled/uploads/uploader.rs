@@ -16,6 +16,7 @@ use crate::backup::scheduled::ScheduledBackups;
 use crate::backup::scheduled::name::BackupName;
 use crate::backup::scheduled::record::Record;
 use crate::backup::scheduled::record_store::RecordError;
+use crate::backup::scheduled::retention::Manifest;
 use crate::backup::scheduled::store::Store;
 use crate::backup::scheduled::worker::{Progress, STALL_TIMEOUT, Worker, WorkerStatus};
 
@@ -54,8 +55,14 @@ struct Uploader {
     running: Option<RunningRound>,
     next_upload_at: Instant,
     next_inspection_at: Instant,
-    /// The newest backup at the last full inspection, and the time of that inspection.
-    fully_inspected: Option<(Option<BackupName>, Instant)>,
+    fully_inspected: Option<FullInspection>,
+}
+
+/// The last full inspection that has found all files.
+struct FullInspection {
+    backup: Option<BackupName>,
+    manifest: Arc<Manifest>,
+    finished_at: Instant,
 }
 
 pub(super) async fn run_uploader(backups: Arc<ScheduledBackups>) {
@@ -223,8 +230,8 @@ impl Uploader {
             self.next_upload_at = now + interval;
         }
 
-        let is_full = self.fully_inspected.is_none_or(|(newest, inspected_at)| {
-            newest != record.newest || inspected_at.elapsed() >= FULL_INSPECTION_INTERVAL
+        self.fully_inspected.take_if(|last| {
+            last.backup != record.newest || last.finished_at.elapsed() >= FULL_INSPECTION_INTERVAL
         });
         let store = self.open_store(&record.cluster);
         let round = Arc::new(Round {
@@ -233,7 +240,10 @@ impl Uploader {
             progress: Progress::new(),
             record,
             chain,
-            is_full,
+            manifest: self
+                .fully_inspected
+                .as_ref()
+                .map(|last| last.manifest.clone()),
         });
 
         let (sender, result) = oneshot::channel();
@@ -324,8 +334,12 @@ impl Uploader {
             self.backups
                 .report_defect(record, &reason, report.has_backups)
                 .await?;
-        } else if round.is_full && report.outcome.is_ok() {
-            self.fully_inspected = Some((record.newest, Instant::now()));
+        } else if round.manifest.is_none() && report.outcome.is_ok() {
+            self.fully_inspected = Some(FullInspection {
+                backup: record.newest,
+                manifest: report.manifest.clone(),
+                finished_at: Instant::now(),
+            });
         }
         Ok(())
     }
