@@ -8,6 +8,7 @@ use diwan_testkit::{
     wait_for_leader,
 };
 use jiff::Timestamp;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::Value;
 
 use crate::backup_schedule::{INTERVAL_S, cluster_id, file_names, wait_for_backup};
@@ -118,9 +119,22 @@ fn block_uploads(node: &Node, destination: &Path) -> (PathBuf, PathBuf) {
     eventually("a first upload", || !file_names(&uploads).is_empty());
     wait_for_metric(node, AGE, |age_s| age_s == 0.0);
 
-    fs::rename(&uploads, &hidden_uploads).unwrap();
-    fs::write(&uploads, "").unwrap();
+    fs::write(&hidden_uploads, "").unwrap();
+    exchange(&uploads, &hidden_uploads);
     (uploads, hidden_uploads)
+}
+
+/// Swaps two paths in one step. The node would replace uploads that are missing for a moment.
+fn exchange(path: &Path, other: &Path) {
+    renameat_with(CWD, path, CWD, other, RenameFlags::EXCHANGE).unwrap();
+}
+
+/// Waits until the uploads include the last line of the audit log, which follows its change.
+fn wait_for_audit_upload(node: &Node) {
+    let lines = fs::read_to_string(node.data.join("audit/changes.jsonl")).unwrap();
+    let last: Value = serde_json::from_str(lines.lines().last().unwrap()).unwrap();
+    let name = last["chain"].as_str().unwrap();
+    node.wait_for_json(CHAIN, |chain| chain["audit"][name] == last["sequence"]);
 }
 
 fn format_time(time_ms: &Value) -> String {
@@ -282,10 +296,10 @@ fn a_dead_destination_holds_the_log_for_a_limited_time_and_a_gap_causes_a_backup
     wait_for_backup(&node, 2);
     wait_for_metric(&node, AGE, |age_s| age_s < 100.0);
 
-    fs::remove_file(&uploads).unwrap();
-    fs::rename(&hidden_uploads, &uploads).unwrap();
+    exchange(&uploads, &hidden_uploads);
     put_config(&node, "after the gap");
     wait_for_upload(&node, "config");
+    wait_for_audit_upload(&node);
     let files = file_names(&uploads);
 
     let until = |time| [path_text(&destination), "--until", time];
@@ -327,7 +341,7 @@ fn backups_in_a_bucket_share_their_segments_and_uploads_replay_a_seal() {
     let store = S3Server::start();
     let destination = store.url("backups");
     let builder = uploading_node("mq", &destination).program(clock.program());
-    let node = builder.start_on_host(&root.join("data"), &free_host());
+    let mut node = builder.start_on_host(&root.join("data"), &free_host());
 
     let keys_with = |part: &str| {
         let state = store.state();
@@ -361,6 +375,7 @@ fn backups_in_a_bucket_share_their_segments_and_uploads_replay_a_seal() {
     // A missing or corrupt copy of the segment is named, and the next backup replaces it.
     clock.shift(INTERVAL_S);
     wait_for_backup(&node, 2);
+    node.kill();
     let segment = keys_with("/segments/").remove(0);
     let verify = || run_diwan(&["backup", "--verify", &newest_backup()]);
 
@@ -378,6 +393,7 @@ fn backups_in_a_bucket_share_their_segments_and_uploads_replay_a_seal() {
     store.state().objects.insert(unused_segment, Vec::new());
 
     clock.shift(2 * INTERVAL_S);
+    node.restart();
     wait_for_backup(&node, 3);
     assert_eq!(keys_with("/segments/"), [segment.as_str()]);
 
@@ -418,8 +434,7 @@ fn the_queue_keeps_the_entries_of_tiered_segments_until_they_are_uploaded() {
     node.wait_for_ok("POST /raft/mq/snapshot", "");
     assert_eq!(node.get("/raft/mq")["compacted"], 0);
 
-    fs::remove_file(&uploads).unwrap();
-    fs::rename(hidden_uploads, uploads).unwrap();
+    exchange(&uploads, &hidden_uploads);
     assert_eq!(wait_for_upload(&node, "mq")["next"]["chain"], 1);
     drop(node);
 

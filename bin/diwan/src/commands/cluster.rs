@@ -165,7 +165,7 @@ fn format_status(status: &ClusterStatus) -> String {
             .iter()
             .map(|id| format!("cluster ID {id}\n")),
     );
-    text += &super::backup::describe_status(&status);
+    text += &super::backup::describe_status(status);
 
     text += "\n";
     text += &columns!(for node in &status.nodes;
