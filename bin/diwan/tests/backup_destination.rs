@@ -31,18 +31,18 @@ fn wait_for_verified_directory(node: &Node) -> PathBuf {
     status["backup_directory"].as_str().unwrap().into()
 }
 
-fn latest(directory: &Path) -> [&str; 3] {
+fn until_latest(directory: &Path) -> [&str; 3] {
     [path_text(directory), "--until", "latest"]
 }
 
 fn verify_latest(directory: &Path) -> Result<String, String> {
-    run_diwan(&[&["backup", "--verify"], &latest(directory)[..]].concat())
+    run_diwan(&[&["backup", "--verify"], &until_latest(directory)[..]].concat())
 }
 
 #[test]
 fn a_reverted_disk_continues_in_a_new_directory() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let scratch = tempfile::tempdir().unwrap();
+    let root = scratch.path();
     let [data, snapshot, destination] = ["data", "snapshot", "backups"].map(|name| root.join(name));
     let builder = uploading_node("config", destination.display());
     let mut node = builder.start_on_host(&data, &free_host());
@@ -65,8 +65,11 @@ fn a_reverted_disk_continues_in_a_new_directory() {
     let directory = wait_for_verified_directory(&node);
     publish_and_upload(&node, "kept");
 
-    assert_eq!(restored_content(root, &latest(&directory)), "kept");
-    assert_eq!(restored_content(root, &latest(&first_directory)), "undone");
+    assert_eq!(restored_content(root, &until_latest(&directory)), "kept");
+    assert_eq!(
+        restored_content(root, &until_latest(&first_directory)),
+        "undone"
+    );
     assert_fails(verify_latest(&destination), "(last written at 20");
 
     let listed = run_diwan(&["backup", "--list", path_text(&destination), "--json"]).unwrap();
@@ -80,8 +83,8 @@ fn a_reverted_disk_continues_in_a_new_directory() {
 
 #[test]
 fn an_upload_that_a_crashed_leader_has_not_recorded_continues_the_chain() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let scratch = tempfile::tempdir().unwrap();
+    let root = scratch.path();
     let host = free_host();
     let start = |builder: NodeBuilder| {
         let builder = builder.env("DIWAN__RAFT__SNAPSHOT_KEEP_ENTRIES", 1_000);
@@ -110,13 +113,13 @@ fn an_upload_that_a_crashed_leader_has_not_recorded_continues_the_chain() {
     let names = file_names(&uploads);
     let ids = BTreeSet::from_iter(names.iter().map(|name| &name[..14]));
     assert_eq!(ids.len(), names.len());
-    assert_eq!(restored_content(root, &latest(&directory)), "later");
+    assert_eq!(restored_content(root, &until_latest(&directory)), "later");
 }
 
 #[test]
 fn missing_and_corrupt_files_are_replaced_by_a_verified_backup() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let scratch = tempfile::tempdir().unwrap();
+    let root = scratch.path();
     let clock = ShiftableClock::new(root);
     let node = uploading_node("config", root.join("backups").display())
         .program(clock.program())
@@ -144,15 +147,15 @@ fn missing_and_corrupt_files_are_replaced_by_a_verified_backup() {
     wait_for_backup(&node, 3);
     assert_eq!(wait_for_verified_directory(&node), directory);
     assert_eq!(
-        restored_content(root, &latest(&directory)),
+        restored_content(root, &until_latest(&directory)),
         "before the damage"
     );
 }
 
 #[test]
 fn a_failed_restore_keeps_its_downloads_from_a_store_without_checksums() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let scratch = tempfile::tempdir().unwrap();
+    let root = scratch.path();
     let store = S3Server::start();
     store.state().rejects_checksums = true;
     let destination = store.url("backups");
@@ -185,8 +188,8 @@ fn a_failed_restore_keeps_its_downloads_from_a_store_without_checksums() {
 
 #[test]
 fn a_restored_copy_has_the_audit_log_of_all_members() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let scratch = tempfile::tempdir().unwrap();
+    let root = scratch.path();
     let cluster = Cluster::start(root, 2, |_| {
         uploading_node("config", root.join("backups").display())
     });
@@ -209,7 +212,7 @@ fn a_restored_copy_has_the_audit_log_of_all_members() {
     let manual = root.join("manual.diwan");
     cluster[leader].cli_ok(&["backup", path_text(&manual)]);
 
-    for arguments in [&latest(&directory)[..], &[path_text(&manual)]] {
+    for arguments in [&until_latest(&directory)[..], &[path_text(&manual)]] {
         let copy = RestoredCopy::new(root);
         copy.restore(arguments).unwrap();
 

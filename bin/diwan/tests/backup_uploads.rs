@@ -120,12 +120,12 @@ fn block_uploads(node: &Node, destination: &Path) -> (PathBuf, PathBuf) {
     wait_for_metric(node, AGE, |age_s| age_s == 0.0);
 
     fs::write(&hidden_uploads, "").unwrap();
-    exchange(&uploads, &hidden_uploads);
+    swap_paths(&uploads, &hidden_uploads);
     (uploads, hidden_uploads)
 }
 
 /// Swaps two paths in one step. The node would replace uploads that are missing for a moment.
-fn exchange(path: &Path, other: &Path) {
+fn swap_paths(path: &Path, other: &Path) {
     renameat_with(CWD, path, CWD, other, RenameFlags::EXCHANGE).unwrap();
 }
 
@@ -296,7 +296,7 @@ fn a_dead_destination_holds_the_log_for_a_limited_time_and_a_gap_causes_a_backup
     wait_for_backup(&node, 2);
     wait_for_metric(&node, AGE, |age_s| age_s < 100.0);
 
-    exchange(&uploads, &hidden_uploads);
+    swap_paths(&uploads, &hidden_uploads);
     put_config(&node, "after the gap");
     wait_for_upload(&node, "config");
     wait_for_audit_upload(&node);
@@ -434,7 +434,7 @@ fn the_queue_keeps_the_entries_of_tiered_segments_until_they_are_uploaded() {
     node.wait_for_ok("POST /raft/mq/snapshot", "");
     assert_eq!(node.get("/raft/mq")["compacted"], 0);
 
-    exchange(&uploads, &hidden_uploads);
+    swap_paths(&uploads, &hidden_uploads);
     assert_eq!(wait_for_upload(&node, "mq")["next"]["chain"], 1);
     drop(node);
 

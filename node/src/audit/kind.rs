@@ -50,7 +50,7 @@ impl DailyCounts {
         let host = entry.from.rsplit_once(':').map_or("", |(host, _)| host);
         let source = (port, entry.who.clone(), host.to_owned());
         if self.counts.len() >= SOURCES_MAX && !self.counts.contains_key(&source) {
-            // So many sources are applications, and must not cost a user of the console its chain.
+            // Applications have filled the table, which must not affect the users of the console.
             return if port == Kind::Admin {
                 port
             } else {

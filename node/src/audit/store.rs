@@ -88,8 +88,10 @@ impl Chains {
             )));
         }
 
-        let copy = self.copies.entry(end.chain.clone());
-        let copy = copy.or_insert_with_key(|name| ChainFile::open(&self.copies_directory, name));
+        let copy = self
+            .copies
+            .entry(end.chain.clone())
+            .or_insert_with_key(|name| ChainFile::open(&self.copies_directory, name));
         if copy
             .end
             .as_ref()
@@ -118,7 +120,7 @@ impl Chains {
     fn adopt_leftovers(&mut self, data: &Path, node: &str) -> io::Result<()> {
         let changes = &self.own[Kind::Admin as usize];
         let files = changes.open_files();
-        if changes.end.is_none() && !files.is_empty() {
+        if changes.end.is_none() && files.iter().any(unchained::is_unchained) {
             let paths = changes.paths.clone();
             self.adopt(unchained::chain_lines(files, node), &paths)?;
         }
@@ -259,8 +261,10 @@ impl AuditStore {
     ) -> Vec<(u64, String)> {
         let mut outdated = Vec::new();
         for file in self.chains().all() {
-            let end = file.end.as_ref();
-            let end = end.filter(|end| positions.get(&end.chain) < Some(&end.sequence));
+            let end = file
+                .end
+                .as_ref()
+                .filter(|end| positions.get(&end.chain) < Some(&end.sequence));
             outdated.extend(end.map(|end| (end.clone(), file.open_files())));
         }
         outdated.cold_sort_by_key(|(end, _)| !end.chain.starts_with(Kind::Admin.name()));

@@ -64,11 +64,16 @@ fn edit_lines(data: &Path, edit: impl FnOnce(&mut Vec<String>)) {
 #[test]
 fn a_changed_or_removed_line_is_reported_but_a_power_failure_is_not() {
     type Edit = fn(&mut Vec<String>);
-    let cases: [(Edit, &str, bool); 5] = [
+    let cases: [(Edit, &str, bool); 6] = [
         (|_| {}, "abcde", false),
         (
             |lines| lines[1] = lines[1].replace("ann", "bob"),
             "acde",
+            true,
+        ),
+        (
+            |lines| *lines = vec![lines.concat().replace("ann", "bob")],
+            "e",
             true,
         ),
         (|lines| drop(lines.drain(1..3)), "ade", true),

@@ -1,6 +1,7 @@
 //! Converts the audit log of release 0.3.0 and earlier, whose lines have no hashes.
 
 use std::fs::File;
+use std::os::unix::fs::FileExt as _;
 
 use diwan_wire_admin::node::AuditEntry;
 use jiff::Timestamp;
@@ -8,6 +9,14 @@ use ring::digest::{SHA256, digest};
 
 use super::chain_file::{ChainEnd, read_lines};
 use super::line::{Line, strip_braces};
+
+const LINE_START: &[u8; 8] = br#"{"time":"#;
+
+/// A file whose hashes are all wrong is not converted, because that would hide its damage.
+pub(super) fn is_unchained(file: &File) -> bool {
+    let mut start = [0; LINE_START.len()];
+    file.read_exact_at(&mut start, 0).is_ok() && start == *LINE_START
+}
 
 /// Returns the entries in `files` as one chain. The same files always give the same lines, so an
 /// interrupted conversion can be repeated.

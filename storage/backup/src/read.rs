@@ -228,7 +228,7 @@ pub fn verify_backup(
     machines: MachineFactory,
     shared_files: SharedFiles<'_>,
 ) -> Result<(Head, Total), BackupError> {
-    let (head, total, _) = verify(input, machines, shared_files, None)?;
+    let (head, total, _) = verify_files(input, machines, shared_files, None)?;
     Ok((head, total))
 }
 
@@ -243,7 +243,7 @@ pub fn verify_until(
     machines: MachineFactory,
     uploads: Uploads<'_>,
 ) -> Result<(Head, Total, Option<u64>), BackupError> {
-    verify(
+    verify_files(
         input,
         machines,
         SharedFiles::In(uploads.store),
@@ -251,7 +251,7 @@ pub fn verify_until(
     )
 }
 
-fn verify(
+fn verify_files(
     input: impl Read,
     machines: MachineFactory,
     shared_files: SharedFiles<'_>,

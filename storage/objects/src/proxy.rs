@@ -28,7 +28,7 @@ pub(crate) fn proxy_for(origin: &Origin, variables: Variables<'_>) -> io::Result
         first_set(&["AWS_PROXY_EXCLUDES", "no_proxy", "NO_PROXY"]).unwrap_or_default();
     let is_excluded = exclusions
         .split([',', ' '])
-        .any(|exclusion| excludes(exclusion, &host, origin));
+        .any(|exclusion| covers_server(exclusion, &host, origin));
     if is_link_local || is_excluded {
         return Ok(None);
     }
@@ -51,7 +51,7 @@ pub(crate) fn proxy_for(origin: &Origin, variables: Variables<'_>) -> io::Result
 }
 
 /// Returns whether one item of `NO_PROXY` covers a server.
-fn excludes(item: &str, host: &str, origin: &Origin) -> bool {
+fn covers_server(item: &str, host: &str, origin: &Origin) -> bool {
     if let (Ok(network), Ok(address)) = (item.parse::<IpNet>(), host.parse::<IpAddr>()) {
         return network.contains(&address);
     }

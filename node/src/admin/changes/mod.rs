@@ -112,8 +112,9 @@ async fn gather_from(admin: Admin, node: String, filter: ChangeFilter) -> AuditL
         fetch_changes(&admin, &node, filter).await
     };
 
-    let gathered = timeout(CHANGES_TIMEOUT, gather).await;
-    let gathered = gathered.unwrap_or_else(|_| Err("they were not received in time".into()));
+    let gathered = timeout(CHANGES_TIMEOUT, gather)
+        .await
+        .unwrap_or_else(|_| Err("they were not received in time".into()));
     gathered.unwrap_or_else(|error| AuditLog {
         warnings: vec![format!(
             "the newest changes made through {node} may be missing: {error}"

@@ -140,8 +140,9 @@ pub(super) fn cluster_directory_name(cluster_id: &str, epoch: &Epoch) -> String 
 
 /// Returns a new directory for a cluster that has found another history in `directory`.
 pub(super) fn fork_directory_name(directory: &str, now_s: u64, random: u16) -> String {
-    let time = Timestamp::from_second(now_s.cast_signed()).unwrap_or(Timestamp::MAX);
-    let time = time.strftime(TIME_FORMAT);
+    let time = Timestamp::from_second(now_s.cast_signed())
+        .unwrap_or(Timestamp::MAX)
+        .strftime(TIME_FORMAT);
     format!("{}{FORK_INFIX}{time}-{random:04x}", strip_fork(directory))
 }
 

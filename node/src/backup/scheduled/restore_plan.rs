@@ -122,8 +122,11 @@ impl BackupDirectory {
         }
 
         let was_started = |backup: &&BackupName| Some(backup.started_s * 1_000) <= since_ms;
-        let earlier = backups.iter().find(was_started).or(backups.last());
-        let earlier = earlier.filter(|backup| since_ms.is_some() && **backup < newest);
+        let earlier = backups
+            .iter()
+            .find(was_started)
+            .or(backups.last())
+            .filter(|backup| since_ms.is_some() && **backup < newest);
         let earlier_plan = earlier.map(|&backup| {
             // The run reports an unreadable backup when it reads it again.
             let origin = self.read_origin(backup).unwrap_or_default();

@@ -173,8 +173,9 @@ impl Round {
         for upload in uploads.iter().filter(|upload| upload.id == chain.next) {
             // A mark after the listing includes every entry that another leader can have uploaded.
             let runtime = &self.backups.runtime;
-            let mark = runtime.block_on(take_mark(&self.backups));
-            let mark = mark.ok_or_else(|| io::Error::other("a log has no leader"))?;
+            let mark = runtime
+                .block_on(take_mark(&self.backups))
+                .ok_or_else(|| io::Error::other("a log has no leader"))?;
             let Some(logs) = runtime.block_on(open_logs(&self.backups, chain, &mark)) else {
                 return Ok(Outcome::Gap);
             };
