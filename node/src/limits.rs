@@ -4,7 +4,7 @@ use axum::http::request::Parts;
 use diwan_core_metrics::Readings;
 use diwan_core_net::admission::{
     CLIENT_CONNECTIONS, CLIENT_MEMORY, ConnectionPool, PEER_CONNECTIONS, PEER_MEMORY,
-    TELEMETRY_MEMORY,
+    STREAM_MEMORY, TELEMETRY_MEMORY,
 };
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -61,6 +61,7 @@ pub(crate) fn apply_limits(limits: &Limits) {
 
     CLIENT_MEMORY.set_limit(limits.request_memory_bytes_max);
     PEER_MEMORY.set_limit(limits.request_memory_bytes_max);
+    STREAM_MEMORY.set_limit(limits.request_memory_bytes_max / 2);
     TELEMETRY_MEMORY.set_limit(match limits.telemetry_memory_bytes_max {
         0 => (process_memory_bytes() / 4).max(TELEMETRY_BYTES_MIN),
         configured => configured,
@@ -118,7 +119,12 @@ pub(crate) fn read_metrics(readings: &Readings) {
         );
     }
 
-    for budget in [&CLIENT_MEMORY, &PEER_MEMORY, &TELEMETRY_MEMORY] {
+    for budget in [
+        &CLIENT_MEMORY,
+        &PEER_MEMORY,
+        &STREAM_MEMORY,
+        &TELEMETRY_MEMORY,
+    ] {
         let label = ("budget", budget.name());
         let add = |name, help, bytes: usize| readings.add(name, help, &[label], bytes as f64);
         add(

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_core_net::admission::http2::StreamAdmission;
 use diwan_core_net::admission::{
     Admission, BodyError, ConnectionPool, GrpcReader, MemoryBudget, read_body,
 };
@@ -214,5 +215,59 @@ async fn grpc_stream_reserves_memory_only_while_a_message_is_in_use() {
         reader.next().await.unwrap_err(),
         BodyError::TooLarge { limit: 10 }
     );
+    assert_eq!(budget.used(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_small_bodies_leave_room_for_complete_ones() {
+    const LENGTH: usize = 16_000;
+    let budget = leaked_budget(16 * MIB);
+
+    let mut senders = Vec::new();
+    for declared in [Some(LENGTH), None].repeat(1_000) {
+        let (sender, mut body) = channel_body(declared);
+        sender.send(vec![0; LENGTH - 1].into()).unwrap();
+        senders.push(sender);
+        tokio::spawn(async move { read_body(&mut body, MIB, budget).await });
+    }
+    sleep(Duration::from_secs(1)).await;
+    assert!((13 * MIB..=14 * MIB).contains(&budget.used()));
+
+    let started = Instant::now();
+    let (sender, mut body) = channel_body(Some(LENGTH));
+    sender.send(vec![0; LENGTH].into()).unwrap();
+    drop(sender);
+    let (bytes, _) = read_body(&mut body, MIB, budget).await.unwrap();
+    assert_eq!((bytes.len(), started.elapsed()), (LENGTH, Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expected_grpc_message_must_start_in_time() {
+    let (_sender, body) = channel_body(None);
+    let mut reader = GrpcReader::new(body, 10, leaked_budget(16 * MIB));
+    reader.expect_message();
+
+    let started = Instant::now();
+    assert_eq!(reader.next().await.unwrap_err(), BodyError::TooSlow);
+    assert_eq!(started.elapsed().as_secs(), 10);
+}
+
+#[test]
+fn a_connection_keeps_its_allowance_when_another_has_used_up_the_stream_budget() {
+    let budget = leaked_budget(MIB);
+    let request = http::Request::new(());
+    let open_all = |streams: &StreamAdmission| -> Vec<_> {
+        std::iter::from_fn(|| streams.admit(&request).ok()).collect()
+    };
+
+    let greedy = open_all(&StreamAdmission::new(budget));
+    assert_eq!(greedy.len(), 15 + 63);
+
+    // The slots of ended streams can be used again.
+    let other = StreamAdmission::new(budget);
+    assert_eq!(open_all(&other).len(), 15);
+    assert_eq!(open_all(&other).len(), 15);
+
+    drop(greedy);
     assert_eq!(budget.used(), 0);
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use diwan_core_net::CloseReason;
 use diwan_core_net::bolt::{Handler, Incoming, Responder};
+use diwan_core_net::{CloseReason, Connection};
 use diwan_storage_raft::ErrorCode;
 use diwan_storage_replica::wire::{self, RequestKind};
 use diwan_storage_replica::{batch, hello};
@@ -96,11 +96,11 @@ impl NodeHandler {
     }
 
     /// Returns the authentication status of this connection.
-    fn caller_status(&self, node: &Node, responder: &Responder) -> Caller {
+    fn caller_status(&self, node: &Node, connection: &Connection) -> Caller {
         if node.admission.token.is_none() || self.handshake.borrow().is_authenticated() {
             Caller::Member
         } else {
-            Caller::Unauthenticated(responder.connection().remote().ip())
+            Caller::Unauthenticated(connection.remote().ip())
         }
     }
 
@@ -139,7 +139,7 @@ impl Handler for NodeHandler {
             return self.handle_handshake(node, incoming);
         }
 
-        let caller = self.caller_status(node, &incoming.responder);
+        let caller = self.caller_status(node, incoming.responder.connection());
         if class == NAME_CLASS.as_bytes() && matches!(caller, Caller::Member) {
             return service::respond_text(incoming.responder, &node.id.to_string());
         }
@@ -184,6 +184,32 @@ impl Handler for NodeHandler {
         }
 
         self.handle_jraft_message(node, incoming, caller, trust);
+    }
+
+    /// Keeps a host without permission from holding the memory budget that replication needs.
+    fn accepts_large_frame(&self, connection: &Connection) -> bool {
+        let Some(node) = &self.node else { return false };
+        // The application authenticates its own requests, so any connection may be its client's.
+        if self.app.is_some() {
+            return true;
+        }
+
+        let from = connection.remote();
+        let is_first = || !self.has_rejected.replace(true);
+        if !node
+            .admission
+            .admits(self.caller_status(node, connection), None)
+        {
+            node.admission
+                .record_unauthenticated_request(from, is_first());
+            false
+        } else if node.trust_of_address(from.ip()) == Trust::None {
+            node.admission
+                .reject_address(from, NOT_A_MEMBER, is_first());
+            false
+        } else {
+            true
+        }
     }
 
     fn for_connection(&self) -> Option<Rc<dyn Handler>> {

@@ -9,7 +9,7 @@ use diwan_storage_raft::PeerId;
 use diwan_storage_replica::{batch, hello};
 use diwan_storage_runtime::{CliClient, ClusterToken};
 use diwan_testkit::{eventually_async, wait_timeout};
-use diwan_wire_bolt::Status;
+use diwan_wire_bolt::{Kind, Status};
 use diwan_wire_jraft::{
     AppendEntriesRequest, EntryMeta, GetFileRequest, GetLeaderRequest, Message, PingRequest,
     RequestVoteRequest, TimeoutNowRequest,
@@ -310,6 +310,41 @@ async fn unauthenticated_connection_has_all_member_requests_rejected() {
     assert_eq!(metrics.untokened, requests.len() as u64 + 1);
     assert_eq!(metrics.malformed, 0);
     commit_on_any(&nodes, "g").await;
+}
+
+#[tokio::test]
+async fn large_frames_need_the_token_a_listed_address_or_an_application() {
+    for (is_listed, has_app, expected) in [
+        (false, false, Status::ServerDeserialException),
+        (true, false, Status::NoProcessor),
+        (false, true, Status::Success),
+    ] {
+        let ids = free_peer_ids("127.0.0.1", 1);
+        let mut group = counter_group("g", &ids);
+        if is_listed {
+            group.jraft = vec!["127.0.0.1".parse().unwrap()];
+        }
+        let node = TestNode::start(&ids[0], vec![group], |options| {
+            options.token = cluster_token(SECRET);
+            if has_app {
+                options.app = Some(Arc::new(|_, mut incoming| {
+                    incoming.responder.send_status(Status::Success);
+                }));
+            }
+        });
+
+        let client = connect_without_handshake(node.addr(), ClientOptions::default());
+        let response = call_class(&client, "application", &[0; 5_000]).await;
+        let status = expected.code();
+        assert_eq!(
+            response.unwrap().frame().head.kind,
+            Kind::Response { status }
+        );
+        assert_eq!(
+            node.metrics().await.untokened,
+            u64::from(!is_listed && !has_app)
+        );
+    }
 }
 
 async fn send_handshake(client: &Client, content: &[u8]) -> Result<hello::Message, CallError> {

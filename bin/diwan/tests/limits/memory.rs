@@ -336,7 +336,11 @@ fn send_request(server: &Node, port: u16, request: &Request) -> String {
 
 /// Returns the headers and trailers of a gRPC response.
 #[tokio::main(flavor = "current_thread")]
-async fn send_grpc(stream: TcpStream, path: &str, body: Vec<u8>) -> hyper::Result<String> {
+pub(super) async fn send_grpc(
+    stream: TcpStream,
+    path: &str,
+    body: Vec<u8>,
+) -> hyper::Result<String> {
     stream.set_nonblocking(true).unwrap();
     let stream = TokioIo::new(tokio::net::TcpStream::from_std(stream).unwrap());
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
@@ -355,7 +359,7 @@ async fn send_grpc(stream: TcpStream, path: &str, body: Vec<u8>) -> hyper::Resul
 }
 
 /// Returns the node's peak resident memory in MiB.
-fn peak_mib(server: &Node) -> usize {
+pub(super) fn peak_mib(server: &Node) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let peak = peak.unwrap_or_else(|| panic!("the node has exited:\n{}", server.log()));
@@ -365,10 +369,13 @@ fn peak_mib(server: &Node) -> usize {
 /// A cgroup would need privileges, so the cap is the data limit. That limit counts address space,
 /// including the unused parts of mimalloc's arenas, which are therefore turned off. It also counts
 /// the unused parts of thread stacks, about 120 MiB in an idle node, which are therefore added.
+pub(super) const MEMORY_CAP: &str =
+    "ulimit -d $(((512 + 120) * 1024)) && export MIMALLOC_ARENA_RESERVE=0";
+
 #[test]
 #[ignore = "loads the node for a long time"]
 fn the_node_survives_expensive_requests_under_a_512_mib_cap() {
-    send_expensive_requests("ulimit -d $(((512 + 120) * 1024)) && export MIMALLOC_ARENA_RESERVE=0");
+    send_expensive_requests(MEMORY_CAP);
 }
 
 #[test]

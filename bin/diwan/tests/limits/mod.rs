@@ -2,7 +2,11 @@
 //! much memory.
 
 #[cfg(target_os = "linux")]
+mod http2;
+#[cfg(target_os = "linux")]
 mod memory;
+#[cfg(target_os = "linux")]
+mod node_port;
 #[cfg(target_os = "linux")]
 mod telemetry;
 

@@ -12,18 +12,22 @@ mod decompress;
 mod streamed;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse as _, Response};
-use diwan_core_net::admission::ConnectionPool;
+use diwan_core_net::admission::http2::{BodyWithSlot, PrefaceDeadline, StreamAdmission};
+#[cfg(feature = "server-http2")]
+use diwan_core_net::admission::http2::{HEADER_BYTES_MAX, STREAMS_MAX, WINDOW_BYTES};
+use diwan_core_net::admission::{ConnectionPool, STREAM_MEMORY};
 use diwan_core_net::{ClientStream, HttpPeer, Incoming, Listener, OverTls, RequestRejection};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tower::ServiceExt as _;
 
 #[cfg(feature = "body-rules")]
@@ -87,33 +91,33 @@ async fn serve_requests(
     tls: Option<OverTls>,
     router: Router,
 ) {
-    // Hyper's header timeout starts only after the first bytes have identified the HTTP version.
-    let mut stream = BufReader::with_capacity(64, stream);
-    if tokio::time::timeout(IDLE_TIMEOUT, stream.fill_buf())
-        .await
-        .is_err()
-    {
-        return;
-    }
+    let stream = PrefaceDeadline::new(stream, IDLE_TIMEOUT);
+    let streams = StreamAdmission::new(&STREAM_MEMORY);
 
     let from = peer.address();
     let service = service_fn(move |mut request: Request<_>| {
         let forwarded_for = request.headers().get_all("x-forwarded-for").into_iter();
         let client = peer.identify_request(forwarded_for.map(HeaderValue::as_bytes));
 
-        let handling = client.map(|client| {
+        let handling = client.map_err(Rejection::Client).and_then(|client| {
+            let is_stream = request.version() == Version::HTTP_2;
+            let slot = is_stream.then(|| streams.admit(&request).map(Arc::new));
+            let slot = slot.transpose().map_err(|_| Rejection::TooManyStreams)?;
+
             request.extensions_mut().insert(ConnectInfo(client));
             if let Some(tls) = tls {
                 request.extensions_mut().insert(tls);
                 add_host_header(&mut request);
             }
-            router.clone().oneshot(request)
+            let request = request.map(|body| BodyWithSlot::new(body, slot.clone()));
+            Ok((router.clone().oneshot(request), slot))
         });
         async move {
-            match handling {
-                Ok(response) => response.await,
-                Err(rejection) => Ok(rejection_response(rejection)),
-            }
+            let (response, slot) = match handling {
+                Ok((response, slot)) => (response.await, slot),
+                Err(rejection) => (Ok(rejection_response(rejection)), None),
+            };
+            response.map(|response| response.map(|body| BodyWithSlot::new(body, slot)))
         }
     });
 
@@ -125,6 +129,10 @@ async fn serve_requests(
     #[cfg(feature = "server-http2")]
     http.http2()
         .timer(TokioTimer::new())
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
         .keep_alive_interval(IDLE_TIMEOUT);
 
     // An application's own routes may use WebSockets.
@@ -134,7 +142,20 @@ async fn serve_requests(
     }
 }
 
-fn rejection_response(rejection: RequestRejection) -> Response {
+/// The reason why a request does not reach the router.
+enum Rejection {
+    Client(RequestRejection),
+    TooManyStreams,
+}
+
+fn rejection_response(rejection: Rejection) -> Response {
+    let Rejection::Client(rejection) = rejection else {
+        // A body would keep the stream open until the client reads it. gRPC clients report this
+        // status as `UNAVAILABLE`.
+        let retry = [(header::RETRY_AFTER, "1")];
+        return (StatusCode::SERVICE_UNAVAILABLE, retry).into_response();
+    };
+
     let status = match rejection {
         RequestRejection::InvalidForwardedFor => StatusCode::BAD_REQUEST,
         RequestRejection::AddressNotAllowed => StatusCode::FORBIDDEN,
@@ -171,6 +192,7 @@ mod tests {
         for (sent, expected_body, idle_periods) in [
             ("", "", 1),
             (&complete_request[..9], "", 1),
+            ("PRI * HTTP/2", "", 1),
             (complete_request, "late", 3),
         ] {
             let (mut client, server) = tokio::io::duplex(1024);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http_body::Body;
 use tokio::time::{Instant, timeout_at};
 
-use super::memory::receive_deadline;
+use super::memory::{SMALL_REQUEST_BYTES, STALL_TIMEOUT, receive_deadline};
 use super::{MemoryBudget, MemoryExhausted, Reservation};
 
 /// A gRPC message starts with a compression flag and a 32-bit length.
@@ -83,10 +83,12 @@ where
     Ok(None)
 }
 
-/// A request whose memory is reserved and whose bytes are arriving.
+/// A request whose bytes are arriving.
 #[derive(Debug)]
 struct Transfer {
     bytes: Vec<u8>,
+    /// The declared length. It is 0 for a chunked body.
+    length: usize,
     reservation: Reservation,
     started: Instant,
     last_read: Instant,
@@ -94,10 +96,16 @@ struct Transfer {
 
 impl Transfer {
     async fn start(length: usize, budget: &'static MemoryBudget) -> Result<Self, BodyError> {
-        let reservation = budget.reserve(length).await?;
+        let (reservation, bytes) = if length > SMALL_REQUEST_BYTES {
+            (budget.reserve(length).await?, Vec::with_capacity(length))
+        } else {
+            (budget.empty_reservation(), Vec::new())
+        };
+
         let started = Instant::now();
         Ok(Self {
-            bytes: Vec::with_capacity(length),
+            bytes,
+            length,
             reservation,
             started,
             last_read: started,
@@ -108,13 +116,29 @@ impl Transfer {
     where
         B: Body<Data = Bytes, Error: Display> + Unpin,
     {
-        let deadline = receive_deadline(self.started, self.last_read, self.bytes.len());
+        let received = self.bytes.len();
+        if received != self.length && received <= SMALL_REQUEST_BYTES {
+            self.reservation.cover_part(received)?;
+        }
+
+        let deadline = receive_deadline(self.started, self.last_read, received);
         let Ok(chunk) = timeout_at(deadline, next_chunk(body)).await else {
             self.reservation.budget().count_too_slow();
             return Err(BodyError::TooSlow);
         };
         self.last_read = Instant::now();
         chunk
+    }
+
+    /// Reserves the memory of a small request that has arrived. This method is cancel safe.
+    async fn finish(&mut self) -> Result<(), BodyError> {
+        let length = self.bytes.len();
+        if !self.reservation.cover_request(length) {
+            // A request that holds memory must not wait for more.
+            self.reservation.release();
+            self.reservation = self.reservation.budget().reserve(length).await?;
+        }
+        Ok(())
     }
 }
 
@@ -138,10 +162,13 @@ where
         let length = transfer.bytes.len() + chunk.len();
         check_length(length, limit, budget)?;
         // A chunked body does not wait here: requests that hold memory must not wait for more.
-        transfer.reservation.try_grow(length)?;
+        if length > SMALL_REQUEST_BYTES {
+            transfer.reservation.try_grow(length)?;
+        }
         transfer.bytes.extend_from_slice(&chunk);
     }
 
+    transfer.finish().await?;
     Ok((transfer.bytes.into(), transfer.reservation))
 }
 
@@ -166,6 +193,8 @@ pub struct GrpcReader<B> {
     unread: Bytes,
     prefix: [u8; GRPC_PREFIX_BYTES],
     prefix_filled: usize,
+    /// The time by which the next prefix must be complete, if the stream must not be idle.
+    prefix_deadline: Option<Instant>,
     transfer: Option<Transfer>,
 }
 
@@ -179,8 +208,28 @@ impl<B: Body<Data = Bytes, Error: Display> + Unpin> GrpcReader<B> {
             unread: Bytes::new(),
             prefix: [0; GRPC_PREFIX_BYTES],
             prefix_filled: 0,
+            prefix_deadline: None,
             transfer: None,
         }
+    }
+
+    /// Requires that the next message starts within 10 s. A unary call would otherwise keep its
+    /// stream forever.
+    pub fn expect_message(&mut self) {
+        self.prefix_deadline = Some(Instant::now() + STALL_TIMEOUT);
+    }
+
+    async fn next_prefix_chunk(&mut self) -> Result<Option<Bytes>, BodyError> {
+        let chunk = next_chunk(&mut self.body);
+        let Some(deadline) = self.prefix_deadline else {
+            return chunk.await;
+        };
+
+        let budget = self.budget;
+        timeout_at(deadline, chunk).await.unwrap_or_else(|_| {
+            budget.count_too_slow();
+            Err(BodyError::TooSlow)
+        })
     }
 
     /// Returns the next message, or `None` at the end of the stream. This method is cancel safe.
@@ -191,7 +240,7 @@ impl<B: Body<Data = Bytes, Error: Display> + Unpin> GrpcReader<B> {
 
         while self.prefix_filled < GRPC_PREFIX_BYTES {
             if self.unread.is_empty() {
-                match next_chunk(&mut self.body).await? {
+                match self.next_prefix_chunk().await? {
                     Some(chunk) => self.unread = chunk,
                     None if self.prefix_filled == 0 => return Ok(None),
                     None => return Err(truncated()),
@@ -223,7 +272,10 @@ impl<B: Body<Data = Bytes, Error: Display> + Unpin> GrpcReader<B> {
             transfer.bytes.extend_from_slice(&part);
         }
 
+        transfer.finish().await?;
+
         self.prefix_filled = 0;
+        self.prefix_deadline = None;
         Ok(self.transfer.take().map(|transfer| GrpcMessage {
             is_compressed: flag != 0,
             bytes: transfer.bytes.into(),

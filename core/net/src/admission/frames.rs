@@ -4,13 +4,12 @@ use std::io;
 
 use tokio::time::Instant;
 
-use super::memory::{RETRY_INTERVAL, STALL_TIMEOUT, WAIT_TIMEOUT, receive_deadline};
+use super::memory::{
+    RETRY_INTERVAL, STALL_TIMEOUT, UNCHARGED_BYTES, WAIT_TIMEOUT, receive_deadline,
+};
 use super::{MemoryBudget, Reservation};
 use crate::CloseReason;
 use crate::inbox::{Inbox, SCRATCH_BYTES};
-
-/// A connection may buffer this much for free, so that small messages never touch the budget.
-const UNCHARGED_BYTES: usize = 4 << 10;
 
 /// The memory reservation of one connection's [`Inbox`].
 #[derive(Debug)]

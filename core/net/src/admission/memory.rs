@@ -1,8 +1,9 @@
 //! A memory budget for requests in flight.
 //!
-//! A request reserves its whole charge before its body is read. Reserving as the bytes arrive
+//! A large request reserves its whole charge before its body is read. Reserving as the bytes arrive
 //! would let many half-received requests wait for each other. In return, a request that holds a
-//! reservation must keep arriving: see [`receive_deadline`].
+//! reservation must keep arriving: see [`receive_deadline`]. A small request reserves its charge
+//! when it is complete, so that stalled senders cannot hold the share of the small requests.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -15,7 +16,10 @@ use super::count_for_log;
 const CHARGE_FACTOR: usize = 4;
 /// Requests up to this size may use the last quarter of the budget. Heartbeats, queries and
 /// registrations therefore continue while large requests have to wait.
-const SMALL_REQUEST_BYTES: usize = 16 << 10;
+pub(super) const SMALL_REQUEST_BYTES: usize = 16 << 10;
+/// A connection or stream may buffer this much for free, so that the budget never delays the
+/// arrival of a small message.
+pub(crate) const UNCHARGED_BYTES: usize = 4 << 10;
 /// Maximum number of waiting HTTP and gRPC requests. Each can pin an HTTP/2 flow-control window.
 const WAITERS_MAX: usize = 64;
 /// Maximum time that a request waits for memory.
@@ -218,6 +222,17 @@ impl Reservation {
     /// Covers bytes that have been received already and are only being buffered.
     pub(super) fn cover_buffer(&mut self, bytes: usize) -> bool {
         self.raise_charge(bytes, self.budget.limit())
+    }
+
+    /// Covers the received part of a small request. The last eighth of the budget is left to
+    /// complete requests.
+    pub(super) fn cover_part(&mut self, bytes: usize) -> Result<(), MemoryExhausted> {
+        let limit = self.budget.limit();
+        if bytes <= UNCHARGED_BYTES || self.raise_charge(bytes, limit - limit / 8) {
+            Ok(())
+        } else {
+            Err(self.budget.count_exhausted())
+        }
     }
 
     pub(super) fn raise_charge(&mut self, charge: usize, ceiling: usize) -> bool {

@@ -6,6 +6,7 @@
 mod body;
 mod connections;
 mod frames;
+pub mod http2;
 mod memory;
 mod telemetry;
 
@@ -14,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub use body::{BodyError, GrpcMessage, GrpcReader, read_body};
 pub use connections::{ConnectionPool, ConnectionSlot};
 pub(crate) use frames::FrameMemory;
+pub(crate) use memory::UNCHARGED_BYTES;
 pub use memory::{MemoryBudget, MemoryExhausted, Reservation};
 pub use telemetry::{TELEMETRY_MEMORY, TelemetryMemory, TelemetryMemoryError, TelemetryWork};
 
@@ -25,6 +27,9 @@ pub static PEER_CONNECTIONS: ConnectionPool = ConnectionPool::new("peer");
 pub static CLIENT_MEMORY: MemoryBudget = MemoryBudget::new("client");
 /// Memory of incomplete frames on the node-to-node port. Clients cannot use it up.
 pub static PEER_MEMORY: MemoryBudget = MemoryBudget::new("peer");
+/// Memory of the open streams on all HTTP/2 ports. Long polls hold it for a long time, so it is
+/// separate from the memory of requests.
+pub static STREAM_MEMORY: MemoryBudget = MemoryBudget::new("streams");
 
 /// The shared limits that apply to a [`Server`](crate::Server).
 #[derive(Clone, Copy, Debug)]

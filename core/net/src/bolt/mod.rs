@@ -33,6 +33,14 @@ pub trait Handler {
         false
     }
 
+    /// Returns whether a server's connection may send a frame of more than 4 KiB now. Otherwise the
+    /// frame is skipped and rejected without using the memory budget. A handler that authenticates
+    /// connections returns false until then, and reports the rejection.
+    fn accepts_large_frame(&self, connection: &Connection) -> bool {
+        let _ = connection;
+        true
+    }
+
     /// Returns a dedicated handler for a new server connection, for per-connection state. With
     /// `None`, this handler serves the connection.
     fn for_connection(&self) -> Option<Rc<dyn Handler>> {

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::call::PeerSource;
 use super::peer::{Command, PeerShared, PeerState, Reply};
 use super::{CallError, Handler, Incoming, OwnedFrame, Peer, Responder, SessionOptions};
+use crate::admission::UNCHARGED_BYTES;
 use crate::stats::Stats;
 use crate::{CloseReason, Connection, Received, Session};
 
@@ -183,13 +184,22 @@ impl BoltSession {
         }
     }
 
-    /// Rejects a frame that exceeds the size limit.
-    fn reject_oversized_frame(&mut self, oversized: RefusedFrame) {
+    /// Returns whether the peer may send a frame that needs the memory budget.
+    fn accepts_large_frame(&self) -> bool {
+        let is_client = self.heartbeats.is_some();
+        let handler = self.handler.as_ref();
+        is_client || handler.is_none_or(|handler| handler.accepts_large_frame(&self.connection))
+    }
+
+    /// Rejects a frame that exceeds `limit`.
+    fn reject_oversized_frame(&mut self, oversized: RefusedFrame, limit: usize) {
         Stats::add(&self.connection.stats().frames_too_large, 1);
         let addr = self.connection.remote();
         let bytes = oversized.bytes;
-        let limit = self.options.frame_bytes_max;
-        tracing::warn!(remote = %addr, id = oversized.head.id, bytes, limit, "rejected a frame that exceeds the size limit");
+        // The handler reports the frames that only it has rejected.
+        if limit == self.options.frame_bytes_max {
+            tracing::warn!(remote = %addr, id = oversized.head.id, bytes, limit, "rejected a frame that exceeds the size limit");
+        }
 
         if oversized.head.wants_response() {
             Responder::new(self.connection.clone(), oversized.head)
@@ -251,7 +261,14 @@ impl Session for BoltSession {
         let mut frames = 0;
 
         let outcome = loop {
-            match decode(&input[consumed..], self.options.frame_bytes_max) {
+            let mut limit = self.options.frame_bytes_max.min(UNCHARGED_BYTES);
+            let mut decoded = decode(&input[consumed..], limit);
+            if matches!(decoded, Ok(Decoded::TooLarge(_))) && self.accepts_large_frame() {
+                limit = self.options.frame_bytes_max;
+                decoded = decode(&input[consumed..], limit);
+            }
+
+            match decoded {
                 Ok(Decoded::Frame { frame, bytes }) => {
                     self.handle_frame(frame);
                     consumed += bytes;
@@ -265,7 +282,7 @@ impl Session for BoltSession {
                     });
                 }
                 Ok(Decoded::TooLarge(oversized)) => {
-                    self.reject_oversized_frame(oversized);
+                    self.reject_oversized_frame(oversized, limit);
                     let available_bytes = (input.len() - consumed) as u64;
                     if oversized.bytes > available_bytes {
                         break Ok(Received {

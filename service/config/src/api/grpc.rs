@@ -245,6 +245,7 @@ impl GrpcService {
         connection: &Arc<Connection>,
         mut payloads: PayloadReader,
     ) -> Result<Payload, Status> {
+        payloads.expect_payload();
         let message = payloads.next().await?;
         let missing = || Status::invalid_argument("the gRPC request contains no message");
         let (payload, _reservation) = message.ok_or_else(missing)?;

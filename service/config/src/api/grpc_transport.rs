@@ -11,6 +11,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
+use diwan_core_net::admission::STREAM_MEMORY;
+use diwan_core_net::admission::http2::{
+    HEADER_BYTES_MAX, PREFACE_TIMEOUT, STREAMS_MAX, StreamAdmission, StreamSlot, WINDOW_BYTES,
+};
 use diwan_wire_nacos::Payload;
 use diwan_wire_triple::{names, success_trailers};
 use futures_util::StreamExt as _;
@@ -31,9 +35,6 @@ use super::grpc::{Connection, GrpcService};
 const PUSHES_MAX: usize = 64;
 /// Idle time after which a connection is pinged, and the timeout of that ping.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Receive window of a connection and of each stream, in bytes.
-const WINDOW_BYTES: u32 = 1 << 20;
-const HEADER_BYTES_MAX: u32 = 16 << 10;
 
 /// The body of a request. It reopens the receive window as it is read.
 pub(super) struct RequestBody(RecvStream);
@@ -62,19 +63,21 @@ pub(super) async fn serve_connection(
     socket: impl AsyncRead + AsyncWrite + Unpin,
 ) {
     let handshake = Builder::new()
+        .max_concurrent_streams(STREAMS_MAX)
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_header_list_size(HEADER_BYTES_MAX)
         .handshake(socket);
 
     // Boxed, so that the handshake's state does not stay part of this task.
-    let Ok(Ok(mut http2)) = Box::pin(timeout(2 * KEEPALIVE_INTERVAL, handshake)).await else {
+    let Ok(Ok(mut http2)) = Box::pin(timeout(PREFACE_TIMEOUT, handshake)).await else {
         return;
     };
     let Some(mut pings) = http2.ping_pong() else {
         return;
     };
 
+    let streams = StreamAdmission::new(&STREAM_MEMORY);
     let mut calls = FuturesUnordered::new();
     let mut idle = pin!(sleep(KEEPALIVE_INTERVAL));
     let mut last_active = Instant::now();
@@ -86,9 +89,18 @@ pub(super) async fn serve_connection(
             while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
             // Accepting also writes the responses that the calls have just queued.
             match http2.poll_accept(cx) {
-                Poll::Ready(Some(Ok((request, respond)))) => {
+                Poll::Ready(Some(Ok((request, mut respond)))) => {
                     last_active = Instant::now();
-                    calls.push(handle_stream(&service, &connection, request, respond));
+                    match streams.admit(&request) {
+                        Ok(slot) => {
+                            calls.push(handle_stream(&service, &connection, request, respond, slot))
+                        }
+                        Err(busy) => {
+                            let status = Status::unavailable(busy.to_string());
+                            // An error means that the client has reset the stream.
+                            let _ = respond.send_response(status.into_http(), true);
+                        }
+                    }
                     continue;
                 }
                 Poll::Ready(_) => return Poll::Ready(()),
@@ -122,6 +134,7 @@ async fn handle_stream(
     connection: &Arc<Connection>,
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
+    _slot: StreamSlot,
 ) -> Result<(), h2::Error> {
     let (head, body) = request.into_parts();
     let payloads = service.payloads(RequestBody(body));

@@ -27,6 +27,11 @@ impl PayloadReader {
         }
     }
 
+    /// Requires that the next payload starts in time, as that of a unary call must.
+    pub(super) fn expect_payload(&mut self) {
+        self.reader.expect_message();
+    }
+
     /// Returns the next payload with its memory reservation. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<(Payload, Reservation)>, Status> {
         let message = match self.reader.next().await {

@@ -45,6 +45,7 @@ async fn handle_unary<T: Message>(
 ) -> Response {
     let (head, body) = request.into_parts();
     let mut reader = GrpcReader::new(body, REQUEST_BYTES_MAX, &CLIENT_MEMORY);
+    reader.expect_message();
     let malformed = |reason: String| (Err(IngestError::Malformed(reason)), None);
 
     let (payload, _reservation) = match reader.next().await {

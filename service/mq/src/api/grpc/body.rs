@@ -147,6 +147,11 @@ impl RequestReader {
         Self(GrpcReader::new(body, MESSAGE_BYTES_MAX, &CLIENT_MEMORY))
     }
 
+    /// Requires that the next message starts in time, as that of a unary call must.
+    pub(super) fn expect_message(&mut self) {
+        self.0.expect_message();
+    }
+
     /// Returns the next message, or `None` at the end of the request.
     pub(super) async fn next(&mut self) -> Result<Option<GrpcMessage>, RequestError> {
         /// `SendMessageRequest.messages.body` holds the application's data.

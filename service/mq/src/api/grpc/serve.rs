@@ -3,8 +3,14 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_core_net::admission::STREAM_MEMORY;
+use diwan_core_net::admission::http2::{
+    BodyWithSlot, HEADER_BYTES_MAX, PREFACE_TIMEOUT, PrefaceDeadline, STREAMS_MAX, StreamAdmission,
+    StreamSlot, WINDOW_BYTES,
+};
 use diwan_core_net::{
     CloseReason, Connection, HandOver, Protocol, ProtocolWorker, Recognition, Serving, Session,
     Socket,
@@ -74,10 +80,19 @@ fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
     connection.set_may_end_any_time();
     let peer = connection.remote();
     let lease = Lease::default();
+    let streams = StreamAdmission::new(&STREAM_MEMORY);
 
     // Each call runs in its own task, and streams its response through a channel.
     let service = service_fn(move |request: Request<Incoming>| {
         let (responder, body) = response_channel(messages.0.error_responses.clone());
+        let slot = match streams.admit(&request) {
+            Ok(slot) => slot,
+            Err(busy) => {
+                responder.fail(GrpcCode::UNAVAILABLE, &busy.to_string());
+                return std::future::ready(Ok::<_, Infallible>(grpc_response(body, None)));
+            }
+        };
+
         let mut client = GrpcCaller::from_headers(request.headers(), peer, lease.clone());
         if let Err(rejection) = client.authenticate(&messages, request.headers()) {
             // Every response type has its status in the first field, so this response is valid for
@@ -85,17 +100,21 @@ fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
             responder.send(&StatusResponse {
                 status: Some(rejection),
             });
-            return std::future::ready(Ok::<_, Infallible>(grpc_response(body)));
+            return std::future::ready(Ok(grpc_response(body, Some(slot))));
         }
 
         tokio::task::spawn_local(handle_call(messages.clone(), client, request, responder));
-        std::future::ready(Ok::<_, Infallible>(grpc_response(body)))
+        std::future::ready(Ok(grpc_response(body, Some(slot))))
     });
 
     Box::pin(async move {
+        let socket = PrefaceDeadline::new(socket, PREFACE_TIMEOUT);
         let serving = http2::Builder::new(LocalExecutor)
             .timer(TokioTimer::new())
-            .max_concurrent_streams(10_000)
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_header_list_size(HEADER_BYTES_MAX)
+            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES)
             .keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .serve_connection(TokioIo::new(socket), service);
@@ -112,8 +131,11 @@ fn serve_connection(messages: MessageLog, socket: Socket) -> Serving {
     })
 }
 
-fn grpc_response(body: ResponseBody) -> Response<ResponseBody> {
-    let mut response = Response::new(body);
+fn grpc_response(
+    body: ResponseBody,
+    slot: Option<StreamSlot>,
+) -> Response<BodyWithSlot<ResponseBody>> {
+    let mut response = Response::new(BodyWithSlot::new(body, slot.map(Arc::new)));
     let content_type = HeaderValue::from_static("application/grpc");
     response.headers_mut().insert("content-type", content_type);
     response
@@ -136,6 +158,7 @@ async fn handle_call(
         return telemetry::serve_telemetry_stream(&messages, &client, requests, responder).await;
     }
 
+    requests.expect_message();
     match requests.next().await {
         Ok(Some(message)) => {
             tokio::select! {
