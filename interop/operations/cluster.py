@@ -62,7 +62,15 @@ class Cluster:
         self.nacos = NacosClient()
 
     def bootstrap(self) -> None:
-        for _ in range(MEMBERS_MIN):
+        self.start_members(MEMBERS_MIN)
+
+        self.create(f"/config/v1/users/{USER}", {"password": PASSWORD, "role": "operator"})
+        self.access_key = self.create_access_key(self.members[0])
+        self.rocketmq = RocketMqClient(lambda: self.access_key)
+        expect_success(Invariant.AVAILABILITY, "the login succeeds", lambda: self.nacos.log_in(self.members[0].ip))
+
+    def start_members(self, count: int) -> None:
+        for _ in range(count):
             self.members.append(self.create_node({"raft.begin_with_all": True}))
         for node in self.members:
             node.settings["peers"] = [member.address for member in self.members]
@@ -71,11 +79,6 @@ class Cluster:
         for node in self.members:
             node.expect_ready()
         self.groups: list[str] = [row["group"] for row in self.members[0].get("/cluster")["groups"]]
-
-        self.create(f"/config/v1/users/{USER}", {"password": PASSWORD, "role": "operator"})
-        self.access_key = self.create_access_key(self.members[0])
-        self.rocketmq = RocketMqClient(lambda: self.access_key)
-        expect_success(Invariant.AVAILABILITY, "the login succeeds", lambda: self.nacos.log_in(self.members[0].ip))
 
     def create(self, path: str, definition: object, node: Node | None = None) -> dict[str, str]:
         """Creates an object through the admin API of a node, or of the first member."""

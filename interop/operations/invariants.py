@@ -26,6 +26,8 @@ class Invariant(enum.Enum):
     STATUS = "the status and the readiness are true"
     REPAIR = "a damaged file is repaired without an operator"
     BACKUP = "a backup that verifies can be restored and read completely"
+    RESTORE = "a moment that the status calls restorable is restored with exactly its history"
+    DESTINATION = "the backups recover without an operator, in every documented destination"
     COMMAND = "a documented command succeeds and has its complete effect"
     SETTINGS = "a difference in cluster-wide settings is reported"
     STANDBY = "a standby has a current copy, is in no client's route, and can take over"

@@ -59,6 +59,7 @@ class Node(testkit.Server):
         self.host = Host(number)
         self.ip = self.host.ip
         self.address = f"{self.ip}:{NODE_PORT}"
+        self.admin = ADMIN_ADDRESS
         self.binary = binary
         self.zone = zone
 
@@ -129,7 +130,7 @@ class Node(testkit.Server):
     def request(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
         text = None if body is None else json.dumps(body)
         with self.host.entered():
-            return http_request(ADMIN_ADDRESS, method, path, text, {"content-type": "application/json"}, ADMIN_TIMEOUT_S)
+            return http_request(self.admin, method, path, text, {"content-type": "application/json"}, ADMIN_TIMEOUT_S)
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Returns a response of the admin API. Raises an OSError unless it is successful."""

@@ -39,10 +39,14 @@ def prepare_backups(binary: str, random: Random) -> dict[str, object]:
     }
 
     if random.random() < 0.5:
-        key_file = Path("backup.key").absolute()
-        subprocess.run([binary, "backup", "--create-key", key_file], check=True)
-        settings["backup.key_file"] = str(key_file)
+        settings["backup.key_file"] = create_key_file(binary)
     return settings
+
+
+def create_key_file(binary: str) -> str:
+    key_file = Path("backup.key").absolute()
+    subprocess.run([binary, "backup", "--create-key", key_file], check=True)
+    return str(key_file)
 
 
 def restore_to_time(scenario: Scenario) -> None:

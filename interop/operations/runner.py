@@ -6,8 +6,10 @@ import json
 import os
 import sys
 import traceback
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
+from typing import NoReturn
 
 from namespaces import ROUTER_IP, start_router
 from s3_server import S3Server
@@ -135,6 +137,26 @@ def save_evidence(cluster: Cluster) -> None:
             (node.directory / "status.json").write_text(json.dumps(responses, indent=1))
 
 
+def run_and_exit(cluster: Cluster, run: Callable[[], None]) -> NoReturn:
+    """Writes the result of `run` to RESULT_FILE, with the evidence of a failure."""
+    try:
+        run()
+        result = f"{PASSED} with {len(cluster.history.acknowledged_since(0))} acknowledged writes"
+    except Violation as violation:
+        result = f"BROKEN {violation}"
+    except Exception as error:
+        traceback.print_exc()
+        result = f"FAILED with an unexpected error: {error!r}"
+
+    log(result)
+    Path(RESULT_FILE).write_text(result)
+    if not result.startswith(PASSED):
+        save_evidence(cluster)
+
+    # The kernel ends the nodes with the namespace. A normal exit would race with the workloads' threads.
+    os._exit(0)
+
+
 def main(seed: str, steps: str, binary: str, released_binary: str) -> None:
     plan = Plan.parse(int(seed), steps)
     log(str(plan))
@@ -143,22 +165,7 @@ def main(seed: str, steps: str, binary: str, released_binary: str) -> None:
     with S3Server({}, ROUTER_IP) as store:
         store.accepts_uploads = True
         cluster = Cluster(released_binary if plan.has_upgrade else binary, storage_settings(plan.storage, store))
-        try:
-            run_plan(plan, cluster, store, binary)
-            result = f"{PASSED} with {len(cluster.history.acknowledged_since(0))} acknowledged writes"
-        except Violation as violation:
-            result = f"BROKEN {violation}"
-        except Exception as error:
-            traceback.print_exc()
-            result = f"FAILED with an unexpected error: {error!r}"
-
-        log(result)
-        Path(RESULT_FILE).write_text(result)
-        if not result.startswith(PASSED):
-            save_evidence(cluster)
-
-    # The kernel ends the nodes with the namespace. A normal exit would race with the workloads' threads.
-    os._exit(0)
+        run_and_exit(cluster, lambda: run_plan(plan, cluster, store, binary))
 
 
 if __name__ == "__main__":

@@ -59,6 +59,11 @@ class Host:
         with self.entered():
             _ip("link set lo up", "link set eth0 up", f"address add {self.ip} peer {ROUTER_IP} dev eth0", f"route add {SUBNET} via {ROUTER_IP}")
 
+    def add_local_address(self, ip: str) -> None:
+        """Gives this host the address of another one. Only its own processes then reach it under that address."""
+        with self.entered():
+            _ip(f"address add {ip}/32 dev lo")
+
     @contextlib.contextmanager
     def entered(self) -> Iterator[None]:
         """Moves the calling thread to this host. Sockets and processes that it creates in the block stay there."""
