@@ -77,14 +77,6 @@ class Drill(Scenario):
     # Whether a step has damaged a file. A list of restorable periods does not read the files.
     has_damage: bool = False
 
-    def use_bucket(self) -> S3Store:
-        """Moves the backups to a bucket unless they are in one, and returns its store."""
-        destination = self.cluster.destination
-        if not isinstance(destination, BucketPrefix):
-            destination = create_bucket_prefix(self.store)
-            self.cluster.move_to(destination)
-        return destination.store
-
 
 def create_local_directory() -> LocalDirectory:
     path = Path(f"backups{next(_destination_numbers)}").absolute()

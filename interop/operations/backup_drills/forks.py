@@ -2,13 +2,16 @@
 
 import contextlib
 import subprocess
+import threading
 from pathlib import Path
+
+from testkit import TIMEOUT_S
 
 from .. import checks, membership, standbys
 from ..history import log, now_s
 from ..invariants import Invariant, expect_success, require
 from ..node import Node, separated
-from . import judge, status
+from . import commands, judge, moves, status
 from .drill import CLONE_WORKLOAD, Drill
 
 CLONE_WRITES = 4
@@ -21,7 +24,7 @@ def revert_disks(drill: Drill) -> None:
 
     with cluster.history.accepting_loss(now_s()):
         _copy_disks(drill, snapshots)
-        _upload_new_writes(drill)
+        uploaded_s = _upload_new_writes(drill)
         for node in cluster.members:
             node.crash()
     reverted_s = now_s()
@@ -30,7 +33,7 @@ def revert_disks(drill: Drill) -> None:
         node.erase_disk()
         snapshot.rename(node.data)
     _start(cluster.members)
-    _judge_abandoned(drill, reverted_s)
+    _judge_abandoned(drill, uploaded_s, reverted_s)
 
 
 def take_over(drill: Drill) -> None:
@@ -43,7 +46,7 @@ def take_over(drill: Drill) -> None:
     drill.victim = standby
     copied_s = standbys.expect_current(drill, [standby])
     with cluster.history.accepting_loss(copied_s), separated([standby], cluster.members):
-        _upload_new_writes(drill)
+        uploaded_s = _upload_new_writes(drill)
         for node in cluster.members:
             cluster.discard(node)
     lost_s = now_s()
@@ -51,7 +54,7 @@ def take_over(drill: Drill) -> None:
     cluster.members, cluster.standbys = [standby], []
     membership.run_change(standby, "takeover", "--accept-loss")
     standby.expect_ready()
-    _judge_abandoned(drill, lost_s)
+    _judge_abandoned(drill, uploaded_s, lost_s)
 
 
 def run_clone(drill: Drill) -> None:
@@ -74,10 +77,41 @@ def run_clone(drill: Drill) -> None:
     if first_writer == "the clone":
         status.expect_claim(clones, cluster.destination)
         _start(cluster.members)
+    _judge_clones(drill, clones, keys, cloned_s)
 
+
+def run_racing_clone(drill: Drill) -> None:
+    """Delays an upload of the original until a clone has continued the same chain. Neither could see the other's."""
+    store = moves.use_bucket(drill).store
+    member_ips = {node.ip for node in drill.cluster.members}
+    is_delayed = threading.Event()
+    has_clone_uploaded = threading.Event()
+
+    def delay_original(client_ip: str) -> None:
+        if client_ip in member_ips:
+            is_delayed.set()
+            has_clone_uploaded.wait()
+
+    store.before_write = delay_original
+    require(Invariant.DESTINATION, is_delayed.wait(TIMEOUT_S), "the cluster uploads nothing")
+
+    clones = _create_clones(drill)
+    _copy_disks(drill, [clone.data for clone in clones])
+    cloned_s = now_s()
+
+    _start(clones)
+    keys = _write_to_clone(drill, clones[0])
+    status.expect_uploaded(clones[0])
+    has_clone_uploaded.set()
+    _judge_clones(drill, clones, keys, cloned_s)
+
+
+def _judge_clones(drill: Drill, clones: list[Node], keys: list[str], cloned_s: float) -> None:
+    """Requires that each of the two running clusters restores its own history. `keys` were written to the clone."""
+    cluster = drill.cluster
     checks.expect_progress(drill)
     directory = judge.judge_latest(drill)
-    keys += _write_to_clone(drill, clones[0])
+    keys = keys + _write_to_clone(drill, clones[0])
     clone_directory = status.expect_claim(clones, cluster.destination).directory
     require(Invariant.RESTORE, clone_directory != directory, f"the cluster and its clone both name {directory}")
 
@@ -90,20 +124,28 @@ def run_clone(drill: Drill) -> None:
         cluster.discard(clone)
 
 
-def _judge_abandoned(drill: Drill, forked_s: float) -> None:
-    """Requires a new directory, and that the previous one can still be restored and has nothing of the new history."""
+def _judge_abandoned(drill: Drill, uploaded_s: float, forked_s: float) -> None:
+    """Requires a new directory, and that the previous one still reaches `uploaded_s` and has nothing of the new history."""
     abandoned = drill.directory
     checks.expect_progress(drill)
     directory = judge.judge_latest(drill)
     require(Invariant.RESTORE, directory != abandoned, f"the new history continues in {directory}")
 
-    with judge.restored(drill, abandoned, None) as (copy, _):
+    # After a takeover, `latest` is rejected for the directory of the lost site.
+    periods = commands.list_periods(drill.cluster, drill.cluster.members[0], abandoned.destination).get(abandoned.location, [])
+    end_s = max((end_s for _, end_s in periods), default=0)
+    require(Invariant.RESTORE, end_s > uploaded_s, f"{abandoned} had the moment {uploaded_s:.1f} s, but now has the periods {periods}")
+
+    with judge.restored(drill, abandoned, end_s - judge.SAME_MOMENT_S) as (copy, _):
         judge.require_no_writes_since(drill, copy, forked_s)
 
 
-def _upload_new_writes(drill: Drill) -> None:
+def _upload_new_writes(drill: Drill) -> float:
+    """Returns a moment after new writes, when it has been uploaded."""
     checks.expect_progress(drill)
+    written_s = now_s()
     status.expect_uploaded(drill.cluster.members[0])
+    return written_s
 
 
 def _copy_disks(drill: Drill, targets: list[Path]) -> None:

@@ -1,4 +1,4 @@
-"""The steps that interrupt the uploads or the restore. They must not change the directory or leave a gap."""
+"""The steps that interrupt backups, uploads or restores. None of them may look like another history or leave a gap."""
 
 import contextlib
 import threading
@@ -12,7 +12,7 @@ from ..history import log, now_s
 from ..invariants import Invariant, expect, require
 from ..node import Node
 from ..point_in_time import CLOCK_TOLERANCE_S
-from . import judge
+from . import judge, moves
 from .destinations import BucketPrefix
 from .drill import Drill, create_bucket_prefix
 from .s3_store import S3Store
@@ -36,29 +36,31 @@ def kill_leaders(drill: Drill) -> None:
 
 
 def make_store_unreliable(drill: Drill) -> None:
-    """Gives all clients of the store random faults. For the restores, they last until the end of the step."""
-    store = _use_bucket(drill)
-    random = drill.random
-    faults = StoreFaults(probability=0.3, latency_s_max=random.choice([0, 0.05, 0.3]), page_keys_max=random.randint(1, 7))
-    faults.random.seed(random.random())
-    faults.outage = _draw_outage(drill) if drill.flip_coin() else None
-
-    with _keeping_continuity(drill):
-        _inject(drill, store, faults)
+    store = moves.use_bucket(drill).store
+    with _keeping_continuity(drill), _failing_randomly(drill, store):
         time.sleep(UNRELIABLE_S)
 
-        # The judge needs a moment at which the status is good, and restores that end within its deadline.
-        _inject(drill, store, StoreFaults(_is_operator(drill), probability=0.1, page_keys_max=10, random=faults.random))
+
+def move_to_unreliable_store(drill: Drill) -> None:
+    """Writes the first files of a directory, including its backup, while the store has random faults."""
+    destination = create_bucket_prefix(drill.store)
+    with _failing_randomly(drill, drill.store):
+        drill.cluster.move_to(destination)
+        time.sleep(UNRELIABLE_S)
+
+    judge.expect_claim(drill)
+    directories = {name.split("/")[0] for name in destination.names()}
+    require(Invariant.STATUS, len(directories) == 1, f"the cluster took its own files for another history's: {directories}")
 
 
 def throttle_restore(drill: Drill) -> None:
-    store = _use_bucket(drill)
+    store = moves.use_bucket(drill).store
     _inject(drill, store, StoreFaults(_is_operator(drill), _draw_outage(drill)))
 
 
 def lock_objects(drill: Drill) -> None:
     """Requires a checksum of every write from now on, and moves to a new path so that a backup is written too."""
-    store = drill.use_bucket()
+    store = moves.use_bucket(drill).store
     store.has_object_lock = True
     drill.cluster.move_to(create_bucket_prefix(store))
 
@@ -77,11 +79,18 @@ def _keeping_continuity(drill: Drill) -> Iterator[None]:
         judge.require_no_writes_since(drill, copy, target_s + CLOCK_TOLERANCE_S)
 
 
-def _use_bucket(drill: Drill) -> S3Store:
-    store = drill.use_bucket()
-    if drill.directory.destination != drill.cluster.destination:
-        drill.directory = judge.expect_claim(drill).directory
-    return store
+@contextlib.contextmanager
+def _failing_randomly(drill: Drill, store: S3Store) -> Iterator[None]:
+    """Gives all clients of the store random faults. For the restores, they last until the end of the step."""
+    random = drill.random
+    faults = StoreFaults(probability=0.3, latency_s_max=random.choice([0, 0.05, 0.3]), page_keys_max=random.randint(1, 7))
+    faults.random.seed(random.random())
+    faults.outage = _draw_outage(drill) if drill.flip_coin() else None
+    _inject(drill, store, faults)
+    yield
+
+    # The judge needs a moment at which the status is good, and restores that end within its deadline.
+    _inject(drill, store, StoreFaults(_is_operator(drill), probability=0.1, page_keys_max=10, random=faults.random))
 
 
 def _inject(drill: Drill, store: S3Store, faults: StoreFaults) -> None:

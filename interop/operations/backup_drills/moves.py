@@ -9,23 +9,30 @@ from .drill import Drill, create_bucket_prefix, create_local_directory
 from .s3_store import S3Store
 
 
+def use_bucket(drill: Drill) -> BucketPrefix:
+    """Moves the backups to a bucket unless they are in one, and waits until the status is good there."""
+    destination = drill.cluster.destination
+    if not isinstance(destination, BucketPrefix):
+        destination = create_bucket_prefix(drill.store)
+        drill.cluster.move_to(destination)
+        drill.directory = judge.expect_claim(drill).directory
+    return destination
+
+
 def change_path(drill: Drill) -> None:
     drill.cluster.move_to(_draw_destination(drill))
 
 
 def change_endpoint(drill: Drill) -> None:
     """Moves to another store with the same bucket and path. It is empty, or has an outdated copy of the objects."""
-    old_store = drill.use_bucket()
-    judge.expect_claim(drill)
+    destination = use_bucket(drill)
 
     store = S3Store().__enter__()
     if drill.random.random() < 0.3:
-        store.objects.update(old_store.objects.copy())
+        store.objects.update(destination.store.objects.copy())
         checks.expect_progress(drill)
         judge.expect_claim(drill)
 
-    destination = drill.cluster.destination
-    assert isinstance(destination, BucketPrefix)
     drill.cluster.move_to(dataclasses.replace(destination, store=store))
 
 

@@ -54,6 +54,8 @@ class S3Store(S3Server):
         self.faults = StoreFaults()
         # A bucket with a default retention rejects a PUT without a checksum.
         self.has_object_lock = False
+        # Runs with the client's address before a PUT takes effect.
+        self.before_write: Callable[[str], object] = lambda _: None
         # Runs after an object has been stored, and before the response is sent.
         self.on_write: Callable[[], object] = lambda: None
 
@@ -78,6 +80,8 @@ class S3Handler(Handler):
         is_conditional_write = self.command in ("PUT", "POST") and ("if-match" in self.headers or "if-none-match" in self.headers)
         delay_s, self.fault = self.server.faults.draw(self.client_address[0], is_conditional_write)
         time.sleep(delay_s)
+        if self.command == "PUT":
+            self.server.before_write(self.client_address[0])
 
         try:
             if self.fault.error:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from testkit import TIMEOUT_S
 
 from ..history import log, now_s
-from ..invariants import Invariant, expect, require
+from ..invariants import Invariant, expect, require, succeeds
 from ..node import Node, has_setting
 from ..point_in_time import UPLOAD_AGE_ERROR_S, UPLOAD_AGE_METRIC
 from .destinations import Destination, Directory
@@ -59,10 +59,18 @@ def expect_verified(nodes: Sequence[Node]) -> None:
     started_s = now_s()
 
     def is_verified() -> bool:
+        _require_failure_reported(nodes[0])
         return all(_read_moment_s(node, VERIFIED_AGE_METRIC) > started_s and not node.metric(VERIFICATION_FAILING_METRIC) for node in nodes)
 
     # A verification that has just started may miss the damage, or reach a moment within the metric's error.
     expect(Invariant.DESTINATION, f"a moment after {started_s:.1f} s is verified", is_verified, timeout_s=2 * VERIFY_INTERVAL_S + TIMEOUT_S)
+
+
+def _require_failure_reported(node: Node) -> None:
+    if node.metric(VERIFICATION_FAILING_METRIC):
+        is_good = succeeds(lambda: node.run("status", "--check"))
+        is_hidden = is_good and node.metric(VERIFICATION_FAILING_METRIC)
+        require(Invariant.STATUS, not is_hidden, f"`status --check` succeeds on {node} after a failed verification")
 
 
 def _read_moment_s(node: Node, age_metric: str) -> float:

@@ -17,7 +17,11 @@ class Step:
     is_slow: bool = False
 
 
-DAMAGED_FILES = [("upload", damage.select_upload, 0.4), ("backup", damage.select_backup, 0.3), ("segment", damage.select_segment, 0.15)]
+DAMAGED_FILES = [
+    ("upload", damage.select_upload, 0.35),
+    ("backup", damage.select_backup, 0.25),
+    ("segment", damage.select_segment, 0.15),
+]
 DAMAGES = [("corrupt", damage.flip_bit), ("truncated", damage.truncate), ("lost", damage.delete)]
 
 STEPS = {
@@ -29,9 +33,11 @@ STEPS = {
     "empty-while-idle": Step(damage.empty_while_idle, weight=0.5),
     "revert": Step(forks.revert_disks, weight=1.5),
     "clone": Step(forks.run_clone, weight=1.5),
+    "racing-clone": Step(forks.run_racing_clone),
     "takeover": Step(forks.take_over),
     "kill-leaders": Step(interruptions.kill_leaders),
     "unreliable-store": Step(interruptions.make_store_unreliable, weight=1.5),
+    "move-to-unreliable-store": Step(interruptions.move_to_unreliable_store),
     "throttled-restore": Step(interruptions.throttle_restore, weight=0.5),
     "object-lock": Step(interruptions.lock_objects, weight=0.5),
     **{
