@@ -8,7 +8,8 @@ from typing import Self
 from urllib.parse import parse_qs, unquote, urlsplit
 
 # Without credentials in its environment, a node would request them from the host's metadata service.
-ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
+# A proxy of the host could not reach the server.
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("AWS_") and not name.upper().endswith("_PROXY")} | {
     "AWS_ACCESS_KEY_ID": "key-of-tests",
     "AWS_SECRET_ACCESS_KEY": "secret-of-tests",
 }
