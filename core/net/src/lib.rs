@@ -21,6 +21,7 @@
 mod address;
 pub mod admission;
 pub mod bolt;
+mod closable;
 mod close;
 mod connection;
 mod dial;

@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::admission::{ConnectionPool, ConnectionSlot};
+use crate::closable::ClosableListener;
 use crate::policy::{ClientScope, is_own_host};
 use crate::stream::Stream;
 use crate::{Binding, PortPolicy, RequestRejection, listen};
@@ -20,7 +21,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A TCP listener with an allow list and TLS.
 #[derive(Debug)]
 pub struct Listener {
-    tcp: TcpListener,
+    tcp: ClosableListener,
     policy: PortPolicy,
     _binding: Option<Binding>,
 }
@@ -28,9 +29,10 @@ pub struct Listener {
 /// Wraps a listener with the default policy: plaintext from every address.
 impl From<TcpListener> for Listener {
     fn from(tcp: TcpListener) -> Self {
+        let policy = PortPolicy::default();
         Self {
-            tcp,
-            policy: PortPolicy::default(),
+            tcp: ClosableListener::new(tcp, false, policy.clone()),
+            policy,
             _binding: None,
         }
     }
@@ -45,7 +47,7 @@ impl Listener {
         let tcp = TcpListener::from_std(listen(address, false)?)?;
         let _binding = Some(policy.register(tcp.local_addr()?));
         Ok(Self {
-            tcp,
+            tcp: ClosableListener::new(tcp, false, policy.clone()),
             policy,
             _binding,
         })

@@ -85,6 +85,7 @@ struct PolicyState {
     counters: Arc<PortCounters>,
     bindings: Mutex<Vec<Weak<SocketAddr>>>,
     suspended: watch::Sender<bool>,
+    closed: watch::Sender<bool>,
 }
 
 /// Keeps an address in [`PortPolicy::addresses`] until it is dropped.
@@ -167,6 +168,17 @@ impl PortPolicy {
 
     pub(crate) fn watch_suspension(&self) -> watch::Receiver<bool> {
         self.0.suspended.subscribe()
+    }
+
+    /// Closes or reopens the listening TCP sockets. While they are closed, the host refuses new
+    /// connections. Open connections are not affected.
+    pub fn set_closed(&self, is_closed: bool) {
+        let update = |current: &mut bool| std::mem::replace(current, is_closed) != is_closed;
+        self.0.closed.send_if_modified(update);
+    }
+
+    pub(crate) fn watch_closure(&self) -> watch::Receiver<bool> {
+        self.0.closed.subscribe()
     }
 
     /// Returns the connection counters.

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::address::{UNIX_PEER_ADDR, into_tcp_stream, peer_address};
 use crate::admission::{Admission, ConnectionPool, ConnectionSlot};
+use crate::closable::ClosableListener;
 use crate::connection::{ConnectionLimits, SharedServerState};
 use crate::policy::ClientScope;
 use crate::server_worker::ServerWorker;
@@ -361,14 +362,17 @@ impl Drop for ConnectionCountGuard {
 
 /// An asynchronous TCP or Unix socket listener.
 enum Listener {
-    Tcp(TcpListener),
+    Tcp(ClosableListener),
     Unix(UnixListener),
 }
 
 impl Listener {
-    fn new(listening: Listening) -> io::Result<Self> {
+    fn new(listening: Listening, reuse_port: bool, policy: &PortPolicy) -> io::Result<Self> {
         Ok(match listening {
-            Listening::Tcp(listener) => Self::Tcp(TcpListener::from_std(listener)?),
+            Listening::Tcp(listener) => {
+                let listener = TcpListener::from_std(listener)?;
+                Self::Tcp(ClosableListener::new(listener, reuse_port, policy.clone()))
+            }
             Listening::Unix(listener) => Self::Unix(UnixListener::from_std(listener)?),
         })
     }
@@ -401,7 +405,8 @@ struct Acceptor {
 
 impl Acceptor {
     async fn run(self, listener: Listening, mut phase: watch::Receiver<ServerPhase>) {
-        let listener = match Listener::new(listener) {
+        let reuse_port = self.fixed_worker.is_some();
+        let listener = match Listener::new(listener, reuse_port, &self.policy) {
             Ok(listener) => listener,
             Err(error) => return tracing::error!(%error, "cannot listen"),
         };

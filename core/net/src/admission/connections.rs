@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 use super::count_for_log;
+use crate::closable::ClosableListener;
 
 /// Pause after `accept` has failed, usually for lack of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
@@ -87,7 +88,10 @@ impl ConnectionPool {
     }
 
     /// Accepts the next connection without taking a slot. Retries after errors.
-    pub(crate) async fn accept_unchecked(&self, listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    pub(crate) async fn accept_unchecked(
+        &self,
+        listener: &ClosableListener,
+    ) -> (TcpStream, SocketAddr) {
         loop {
             match listener.accept().await {
                 Ok(accepted) => return accepted,
