@@ -13,6 +13,7 @@ use diwan_storage_service_host::{
 use diwan_wire_registry::Version;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use crate::state::{ServiceName, Setting};
 
@@ -80,6 +81,17 @@ const FORGOTTEN: Setting = Setting {
     value: None,
 };
 const MALFORMED: Bytes = Bytes::from_static(b"not a change of this version");
+
+/// A setting's name, version and value, as they are stored in a file.
+pub(crate) type StoredSetting = (ServiceName, i64, Option<String>);
+
+fn from_stored((name, version, value): StoredSetting) -> (ServiceName, Setting) {
+    let setting = Setting {
+        version: Version(version),
+        value: value.map(Into::into),
+    };
+    (name, setting)
+}
 
 /// The state machine that holds all settings.
 #[derive(Default)]
@@ -192,15 +204,9 @@ impl Service for SettingsTable {
         snapshot: &mut dyn Read,
         events: &mut Vec<Self::Event>,
     ) -> io::Result<Self> {
-        type Line = (ServiceName, i64, Option<String>);
-
         let mut settings = BTreeMap::new();
-        for line in serde_json::Deserializer::from_reader(snapshot).into_iter::<Line>() {
-            let (name, version, value) = line?;
-            let setting = Setting {
-                version: Version(version),
-                value: value.map(Into::into),
-            };
+        for line in serde_json::Deserializer::from_reader(snapshot).into_iter() {
+            let (name, setting) = from_stored(line?);
             settings.insert(name, setting);
             if settings.len() > SETTINGS_MAX {
                 return Err(io::Error::new(
@@ -226,6 +232,9 @@ type Watcher = Box<dyn Fn(&ServiceName, &Setting) + Send>;
 pub struct Settings {
     state: State<SettingsTable>,
     watcher: Arc<Mutex<Option<Watcher>>>,
+    /// The settings from before a restart. They apply until the replica is current.
+    saved: Arc<Mutex<BTreeMap<ServiceName, Setting>>>,
+    changed: Arc<Notify>,
 }
 
 impl Default for Settings {
@@ -238,8 +247,13 @@ impl Settings {
     /// Creates empty settings, and the log signals to pass to [`Settings::start`].
     pub fn new() -> (Self, Signals<SettingsTable>) {
         let (state, signals) = State::new(SettingsTable::default(), None);
-        let watcher = Arc::default();
-        (Self { state, watcher }, signals)
+        let settings = Self {
+            state,
+            watcher: Arc::default(),
+            saved: Arc::default(),
+            changed: Arc::default(),
+        };
+        (settings, signals)
     }
 
     /// Starts the service host on the current thread's runtime and returns the handle for
@@ -267,6 +281,8 @@ impl Settings {
     }
 
     fn notify_watcher(&self, name: &ServiceName, setting: &Setting) {
+        self.changed.notify_one();
+
         let watcher = self.watcher();
         // Skip an outdated event. The newer value is reported next, or was reported when watching
         // started.
@@ -279,13 +295,62 @@ impl Settings {
 
     /// Returns a setting from this node's replica.
     pub fn get(&self, name: &ServiceName) -> Option<Setting> {
-        self.state.lock().0.get(name).cloned()
+        let saved = self.saved.lock().get(name).cloned();
+        let applied = self.state.lock().0.get(name).cloned();
+        saved
+            .into_iter()
+            .chain(applied)
+            .max_by_key(|setting| setting.version)
+    }
+
+    /// Adds the settings from before a restart. A later version in the replica takes precedence.
+    /// This must precede [`Self::watch`].
+    pub(crate) fn use_saved(&self, saved: Vec<StoredSetting>) {
+        self.saved.lock().extend(saved.into_iter().map(from_stored));
+    }
+
+    /// Returns to the replica alone, and reports the settings that change as a result.
+    pub(crate) fn discard_saved(&self) {
+        let saved = std::mem::take(&mut *self.saved.lock());
+        for (name, previous) in saved {
+            let current = self.get(&name).unwrap_or(FORGOTTEN);
+            if current.version < previous.version {
+                self.notify_watcher(&name, &current);
+            }
+        }
+    }
+
+    /// Returns all settings of the replica.
+    pub(crate) fn to_stored(&self) -> Vec<StoredSetting> {
+        let settings = self.state.lock().0.clone();
+        let stored = settings.into_iter().map(|(name, setting)| {
+            (
+                name,
+                setting.version.0,
+                setting.value.as_deref().map(str::to_owned),
+            )
+        });
+        stored.collect()
+    }
+
+    /// Waits until a setting has changed since the last call returned.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     /// Calls `watcher` with every current setting, and then with every change.
     pub fn watch(&self, watcher: impl Fn(&ServiceName, &Setting) + Send + 'static) {
         let mut slot = self.watcher();
-        let settings = self.state.lock().0.clone();
+        let mut settings = self.state.lock().0.clone();
+        for (name, saved) in &*self.saved.lock() {
+            if settings
+                .get(name)
+                .is_none_or(|applied| applied.version < saved.version)
+            {
+                settings.insert(name.clone(), saved.clone());
+            }
+        }
+
         settings
             .iter()
             .for_each(|(name, setting)| watcher(name, setting));
@@ -295,5 +360,41 @@ impl Settings {
     /// Returns the state machine to which the log applies its entries.
     pub fn machine(&self) -> Box<dyn StateMachine> {
         self.state.machine()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saved_settings_apply_until_the_replica_is_newer_or_current() {
+        let name = |text: &str| ServiceName::parse(text);
+        let stored = |text, version: i64| (name(text), version, Some(version.to_string()));
+        let settings = Settings::default();
+        let applied = [stored("older", 1), stored("newer", 3)].map(from_stored);
+        settings.state.lock().0.extend(applied);
+        settings.use_saved(vec![
+            stored("older", 2),
+            stored("newer", 2),
+            stored("absent", 2),
+        ]);
+
+        let watched = Arc::new(Mutex::new(BTreeMap::new()));
+        let events = watched.clone();
+        settings.watch(move |name, setting| {
+            events.lock().insert(name.clone(), setting.value.clone());
+        });
+        let check = |expected: [Option<&str>; 3]| {
+            for (text, expected) in ["older", "newer", "absent"].into_iter().zip(expected) {
+                let value = settings.get(&name(text)).and_then(|setting| setting.value);
+                assert_eq!(value.as_deref(), expected, "{text}");
+                assert_eq!(watched.lock()[&name(text)].as_deref(), expected, "{text}");
+            }
+        };
+
+        check([Some("2"), Some("3"), Some("2")]);
+        settings.discard_saved();
+        check([Some("1"), Some("3"), None]);
     }
 }

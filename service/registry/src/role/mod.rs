@@ -2,6 +2,7 @@
 //! settings.
 
 mod metrics;
+mod saved_settings;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -181,11 +182,8 @@ impl RegistryRole {
 
         // Load the settings first, so that the registry does not push while an operator has stopped
         // pushes.
-        if !host.read_barrier(SETTINGS_TIMEOUT).await {
-            tracing::warn!(
-                "starting the registry without up-to-date settings: Raft group `{GROUP}` has no leader"
-            );
-        }
+        let saved_path = node.data.join(SAVED_SETTINGS_FILE);
+        saved_settings::load_and_keep_saving(saved_path, settings.clone(), host.clone()).await;
 
         let registry = api::start_registry(api::Options {
             listen,
@@ -383,8 +381,7 @@ impl Running for RegistryHttp {
     }
 }
 
-/// Maximum wait for the settings at startup. A node without a majority must still serve clients.
-const SETTINGS_TIMEOUT: Duration = Duration::from_secs(3);
+const SAVED_SETTINGS_FILE: &str = "registry-settings";
 
 /// Timeout for a request to another node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
