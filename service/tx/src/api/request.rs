@@ -330,6 +330,7 @@ pub(super) fn xid_label(advertise: &str) -> String {
     } else {
         // Clients would try to resolve a shortened name.
         let port = advertise.rsplit(':').next().unwrap_or_default();
+        let port: u16 = port.parse().unwrap_or_default();
         format!("0.0.0.0:{port}:")
     }
 }
