@@ -27,6 +27,7 @@ mod metrics;
 mod oidc;
 mod origin;
 mod own_traces;
+pub mod peer_check;
 mod ports;
 mod probe;
 mod process_memory;

@@ -235,6 +235,10 @@ impl RaftClient {
     pub async fn transfer(&mut self, to: Option<PeerId>) -> Result<(PeerId, PeerId)> {
         let leader = self.leader().await?;
         if to.as_ref() == Some(&leader) {
+            // The request only keeps `cluster.balance_leaders` from moving the group.
+            if let Err(error) = self.at(&leader, &Operation::TransferLeader(to)).await {
+                tracing::debug!(%leader, %error, "cannot confirm the choice of the leader");
+            }
             return Ok((leader.clone(), leader));
         }
 

@@ -150,7 +150,10 @@ fn a_paused_copy_and_its_new_member_call_no_other_system_until_they_are_resumed(
     for node in [&first, &second] {
         node.wait_for_text("GET /job/v1/runs", "settle");
         let status = node.cli_ok(&["status"]);
-        assert!(status.contains("this restored copy is paused"), "{status}");
+        assert_eq!(status.matches("copy is paused").count(), 1, "{status}");
+
+        let (code, status, _) = node.cli(&["cluster", "status", "--check"]);
+        assert!(code == 1 && status.contains("copy is paused"), "{status}");
     }
     assert_eq!(production.take_contacted(), [""; 0]);
     assert!(!destination.exists());

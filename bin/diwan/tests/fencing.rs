@@ -20,6 +20,9 @@ const READ_CONFIG: &str = "GET /nacos/v1/cs/configs?dataId=limit&group=DEFAULT_G
 const REGISTER_INSTANCE: &str =
     "POST /nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.9&port=9001";
 const LIST_INSTANCES: &str = "GET /nacos/v1/ns/instance/list?serviceName=orders";
+const REGISTER_PERSISTENT: &str =
+    "POST /nacos/v1/ns/instance?serviceName=mysql&ip=127.0.0.8&port=1&ephemeral=false";
+const LIST_PERSISTENT: &str = "GET /nacos/v1/ns/instance/list?serviceName=mysql";
 const LIST_COORDINATORS: &str =
     "GET /nacos/v1/ns/instance/list?serviceName=seata-server&groupName=SEATA_GROUP";
 const LOG_IN: &str = "POST /nacos/v1/auth/login?username=ann&password=a-long-password";
@@ -103,6 +106,16 @@ fn wait_for_http_ports(node: &Node, is_unavailable: bool) {
     }
 }
 
+/// Waits until the ports of Nacos, SOFARegistry, Seata, RocketMQ and XXL-JOB refuse connections.
+#[track_caller]
+fn wait_for_closed_ports(node: &Node) {
+    for port in [8848, 9848, 9600, 9603, 8091, 7091, 9876, 10911, 8081, 8080] {
+        eventually(&format!("port {port} to be closed"), || {
+            TcpStream::connect((&*node.host, port)).is_err()
+        });
+    }
+}
+
 #[track_caller]
 fn wait_for_token_status(node: &Node, expected: Status) {
     let mut client = connect_token_client(node, "shop");
@@ -132,7 +145,7 @@ fn old_members_stop_serving_after_a_forced_recovery() {
     old_members.iter_mut().for_each(Node::restart);
     for node in &*old_members {
         node.wait_for_text("GET /readyz", "a forced recovery started epoch 1");
-        wait_for_status(node, READ_CONFIG, &token, 503);
+        wait_for_closed_ports(node);
         wait_for_coordinator(survivor, &token, node, false);
         node.wait_for_json("/raft/job", |group| group["leader"].is_null());
         eventually("the fence to be stored", || {
@@ -184,9 +197,7 @@ fn a_removed_node_serves_nothing_until_it_is_added_again() {
         }
 
         removed.wait_for_text("GET /readyz", "has stopped serving clients");
-        for request in [READ_CONFIG, LIST_INSTANCES, LOG_IN] {
-            wait_for_status(removed, request, &token, 503);
-        }
+        wait_for_closed_ports(removed);
         wait_for_coordinator(member, &token, removed, false);
 
         member.cli_ok(&["cluster", "add", &removed.id]);
@@ -243,7 +254,7 @@ fn a_node_that_is_cut_off_sends_its_clients_away_but_keeps_discovery() {
 }
 
 #[test]
-fn discovery_requires_a_login_after_a_restart_without_a_majority() {
+fn discovery_keeps_logins_and_persistent_instances_after_a_restart_without_a_majority() {
     let root = tempfile::tempdir().unwrap();
     let (mut cluster, token) = start_cluster(root.path());
     eventually("the users to be saved", || {
@@ -251,10 +262,21 @@ fn discovery_requires_a_login_after_a_restart_without_a_majority() {
         users.is_ok_and(|users| users.contains("\"ann\""))
     });
 
+    wait_for_status(&cluster[0], REGISTER_PERSISTENT, &token, 200);
+    eventually("the registry's settings to be saved", || {
+        let settings = fs::read_to_string(cluster[0].data.join("registry-settings"));
+        settings.is_ok_and(|settings| settings.contains("127.0.0.8"))
+    });
+
     cluster.iter_mut().for_each(Node::kill);
+    // The journal's instances stay only for a lease, so they must not be the source.
+    fs::remove_dir_all(cluster[0].data.join("registry")).unwrap();
     cluster[0].restart();
     let node = &cluster[0];
     wait_for_discovery(node, &token);
+
+    let (_, persistent) = nacos_request(node, LIST_PERSISTENT, &token);
+    assert!(persistent.contains("127.0.0.8"), "{persistent}");
 
     assert_eq!(nacos_request(node, LOG_IN, "").0, 200);
     assert_eq!(nacos_request(node, REGISTER_INSTANCE, "").0, 403);

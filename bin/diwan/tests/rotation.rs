@@ -89,6 +89,9 @@ fn members_of_neighbouring_steps_of_a_cluster_token_rotation_replicate() {
     wait_for_metric(&cluster[1], "diwan_node_hellos_failed_total", |count| {
         count > 0.0
     });
+    for node in cluster.iter() {
+        node.wait_for_text("GET /cluster", "rejects the cluster token of this node");
+    }
 }
 
 /// The number of executions of each run, by its ID.

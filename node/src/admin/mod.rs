@@ -88,7 +88,7 @@ pub(crate) struct Admin {
 pub(crate) struct RoleState {
     role: &'static RoleDescriptor,
     /// Logs that the role's routes read, or `None` if the role is disabled.
-    required_logs: Option<Vec<&'static str>>,
+    pub(crate) required_logs: Option<Vec<&'static str>>,
     /// The running role. Set once the role has started.
     pub(crate) running: OnceLock<Box<dyn Running>>,
 }
@@ -217,7 +217,12 @@ impl Admin {
             ..
         } = self;
         let running = self.roles.iter().filter_map(|role| role.running.get());
-        let role_problems = running.flat_map(|role| role.problems()).collect();
+        let mut role_problems = Vec::from_iter(running.flat_map(|role| role.problems()));
+        if self.pause.is_paused_copy().await {
+            let problem = "this restored copy is paused, so it runs no jobs, sagas, transactions, \
+                           alerts, scrapes or scheduled backups; `diwan resume` starts them";
+            role_problems.push(problem.to_owned());
+        }
 
         let mut status = match (&self.logs, self.external_logs().await) {
             (Some(logs), Some(statuses)) => cluster::external_store_status(

@@ -19,11 +19,6 @@ pub(super) async fn show_status(admin: Admin, call: ApiRequest) -> Reply<NodeSta
             .map(|reason| format!("not ready: {reason}")),
     );
     problems.extend(cluster.problems());
-    if admin.pause.is_paused_copy().await {
-        let problem = "this restored copy is paused, so it runs no jobs, sagas, transactions, alerts, \
-                       scrapes or scheduled backups; `diwan resume` starts them";
-        problems.push(problem.to_owned());
-    }
     if let Some(backups) = &admin.scheduled_backups {
         problems.extend(backups.problems());
     }

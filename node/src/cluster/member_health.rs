@@ -31,6 +31,7 @@ pub(super) async fn examine_members(
     let names: Vec<String> = members.keys().cloned().collect();
     let (responses, ()) = tokio::join!(probe_nodes(node, &names, PROBE_TIMEOUT), monitor.refresh());
     let health_reports = monitor.reports();
+    let own_report = monitor.own_report();
 
     let mut problems = Vec::new();
     // Every node reports a log with a future timestamp, so these problems can repeat.
@@ -52,7 +53,13 @@ pub(super) async fn examine_members(
         // A member's last health report counts only while that member is reachable.
         let is_reachable = report.is_some() || member.is_alive == Some(true);
         let health = health_reports.get(name).filter(|_| is_reachable);
-        let failure = describe_failure(name, member, report, health);
+        let failure = if report.is_none() && own_report.token_rejected_by.contains(name) {
+            Some(format!(
+                "{name} rejects the cluster token of this node; compare their cluster.token_file"
+            ))
+        } else {
+            describe_failure(name, member, report, health)
+        };
         member.has_failed = failure.is_some();
         problems.extend(failure);
 

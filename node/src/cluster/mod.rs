@@ -2,6 +2,7 @@
 //!
 //! Any node can serve an operator, because it forwards each request to the group's leader.
 
+mod auto_join;
 pub(crate) mod conflict;
 mod member_health;
 mod membership;
@@ -35,6 +36,7 @@ use crate::admin::raft::describe_group;
 use crate::clock;
 use crate::raft_operation::{MemberResponse, Operation};
 use crate::settings::Settings;
+pub(crate) use auto_join::add_joining_nodes;
 pub(crate) use membership::apply_membership_change;
 pub(crate) use membership_change::MembershipChange;
 use new_members::{LogPosition, NewMembers};

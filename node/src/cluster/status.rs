@@ -232,8 +232,13 @@ async fn examine_own_node(
         );
     }
 
-    if let Some(fence) = monitor.own_report().describe_fence() {
-        stop_reason = Some("this node is no longer a member of the cluster");
+    let own_report = monitor.own_report();
+    if let Some(fence) = own_report.describe_fence() {
+        stop_reason = Some(if own_report.is_fenced_by_token_alone() {
+            "the other members reject this node's cluster token"
+        } else {
+            "this node is no longer a member of the cluster"
+        });
         problems.retain(|problem| *problem != fence);
         problems.insert(0, fence);
     }

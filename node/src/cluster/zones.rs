@@ -10,12 +10,13 @@ use crate::ConfigError;
 
 const ZONE_BYTES_MAX: usize = 63;
 
-/// A node's zone, and the zone in which it wants the leaders to be.
+/// A node's zone, and where it wants the leaders to be.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Placement {
     pub(crate) zone: Option<String>,
     pub(crate) leader_zone: Option<String>,
+    pub(crate) balances_leaders: bool,
 }
 
 impl Placement {
@@ -26,11 +27,16 @@ impl Placement {
         Ok(Self {
             zone: parse_zone("zone", zone)?,
             leader_zone: parse_zone("cluster.leader_zone", leader_zone)?,
+            balances_leaders: false,
         })
     }
 
-    pub(super) fn is_in_leader_zone(&self) -> bool {
+    fn is_in_leader_zone(&self) -> bool {
         self.zone.is_some() && self.zone == self.leader_zone
+    }
+
+    pub(super) fn is_outside_leader_zone(&self) -> bool {
+        self.leader_zone.is_some() && self.zone != self.leader_zone
     }
 }
 

@@ -137,7 +137,7 @@ fn start_node(
     options.snapshot_repair_timeout = Some(crate::repair::SNAPSHOT_TIMEOUT);
     options.listen = settings.listen;
     options.clock = clock;
-    options.token = settings.security.token.take();
+    options.token = settings.security.token.clone();
     options.tls = settings.security.tls.clone();
     options.wal.segment_bytes = settings.wal.segment_bytes;
     options.server.connections_max = settings.limits.connections_max;

@@ -77,7 +77,12 @@ pub(super) async fn start_roles(
     for (index, start) in starts {
         let roles = admin.roles.clone();
         let node = role_node.clone();
+        let monitor = admin.monitor.clone();
         starting.spawn(async move {
+            // A role opens its ports when it starts, and would respond from an empty state.
+            let logs = roles[index].required_logs.as_deref();
+            monitor.until_joined(logs.unwrap_or_default()).await;
+
             let _ = roles[index].running.set(start(node).await?);
             Ok(())
         });

@@ -143,6 +143,9 @@ pub(super) async fn start_services(
         .map_err(io_error("starting the scrub"))?;
     let certificate = start_certificate_reloads(settings);
     let monitor = start_monitor(settings, &replication, role_node).await?;
+    if settings.security.token.is_some() {
+        start_auto_join(settings, &local, node, &monitor);
+    }
 
     tracing::info!(
         node = %settings.node,
@@ -257,11 +260,26 @@ async fn start_monitor(
         &role_node.data,
         settings.shared.clone(),
         settings.placement.clone(),
+        settings.auto_join,
         replication.static_members.iter().cloned().collect(),
         enforcement,
     )
     .await
     .map_err(io_error("starting the disk probe"))
+}
+
+fn start_auto_join(settings: &Settings, local: &LocalState, node: &NodeHandle, monitor: &Monitor) {
+    let own_address = settings.admin;
+    let record_change = local.audit.change_recorder("raft");
+    diwan_core_cold::spawn(cluster::add_joining_nodes(
+        node.clone(),
+        monitor.clone(),
+        settings.raft.group.clone(),
+        move |new, is_done| {
+            let change = format!("add {new}, which has cluster.auto_join");
+            record_change(own_address, None, &change, is_done);
+        },
+    ));
 }
 
 fn backup_sources(settings: &Settings, local: &LocalState, node: &NodeHandle) -> BackupSources {

@@ -80,6 +80,8 @@ pub(crate) struct Settings {
     pub(crate) name_follows_address: bool,
     pub(crate) advertised: AdvertisedAddresses,
     pub(crate) placement: Placement,
+    /// Whether this node asks the members in `peers` to add it while it has no data.
+    pub(crate) auto_join: bool,
     pub(crate) data: PathBuf,
     pub(crate) initial: Configuration,
     pub(crate) listen: Option<SocketAddr>,
@@ -192,15 +194,17 @@ impl Settings {
         let node = addresses.node_name(&data)?;
         let listen = addresses.node_listen_address(&node);
 
-        // Peers on the command line override `join` in the file.
+        // `--peers` overrides `join` in the file, and `--join` overrides its `peers`.
         let join = arguments.join || file.join && arguments.peers.is_empty();
-        let peers = if arguments.peers.is_empty() {
+        let peers = if arguments.peers.is_empty() && !arguments.join {
             &file.peers
         } else {
             &arguments.peers
         };
         let initial = initial_members(&node, peers, join)?;
         let expects_other_members = join || initial.peers.len() > 1;
+
+        check_auto_join(&file)?;
 
         let admin = arguments.admin.unwrap_or(file.admin);
         if arguments.admin.is_some() {
@@ -265,10 +269,15 @@ impl Settings {
             name_follows_address: addresses.names_the_node()
                 && !expects_other_members
                 && !has_external_store,
-            placement: Placement::from_settings(
-                file.zone.as_deref(),
-                file.cluster.leader_zone.as_deref(),
-            )?,
+            placement: Placement {
+                balances_leaders: file.cluster.balance_leaders,
+                ..Placement::from_settings(
+                    file.zone.as_deref(),
+                    file.cluster.leader_zone.as_deref(),
+                )?
+            },
+            // A node with `--join` may be meant as a standby.
+            auto_join: file.cluster.auto_join && !join,
             node,
             data,
             initial,
@@ -300,6 +309,21 @@ fn data_directory(arguments: &Overrides, configured: Option<PathBuf>) -> PathBuf
         .or(configured)
         .or_else(state_directory);
     data.unwrap_or_else(|| "diwan-data".into())
+}
+
+fn check_auto_join(file: &File) -> Result<(), ConfigError> {
+    let problem = if file.cluster.token_file.is_none() {
+        "cluster.token_file, because the members add only a node that has their token"
+    } else if !file.raft.begin_with_all {
+        "raft.begin_with_all, because several new nodes could otherwise bootstrap a second cluster"
+    } else {
+        return Ok(());
+    };
+
+    if file.cluster.auto_join {
+        return Err(ConfigError(format!("cluster.auto_join needs {problem}")));
+    }
+    Ok(())
 }
 
 fn check_admin_address(admin: SocketAddr) -> Result<(), ConfigError> {
@@ -372,6 +396,37 @@ pub fn security(path: &Path) -> Result<Security, ConfigError> {
         Security::load(&file.cluster, &file.tls)
     };
     read().map_err(|error| ConfigError(format!("{}: {error}", path.display())))
+}
+
+/// The settings with which a process that is not a node reaches the members' node ports.
+pub(crate) struct ClusterAccess {
+    pub(crate) peers: Vec<PeerId>,
+    pub(crate) system_group: String,
+    pub(crate) security: Security,
+}
+
+impl ClusterAccess {
+    pub(crate) fn read(path: &Path) -> Result<Self, ConfigError> {
+        let error = |reason: &dyn ToString| {
+            ConfigError(format!("{}: {}", path.display(), reason.to_string()))
+        };
+        let text = std::fs::read_to_string(path).map_err(|reason| error(&reason))?;
+        let (file, _) = parse_settings_file(&text).map_err(|reason| error(&reason))?;
+        if file.peers.is_empty() {
+            return Err(error(&"peers is not set"));
+        }
+
+        let peers: Result<_, _> = file
+            .peers
+            .iter()
+            .map(|peer| peer.parse::<PeerId>())
+            .collect();
+        Ok(Self {
+            peers: peers.map_err(|reason| error(&reason))?,
+            system_group: file.raft.group,
+            security: security(path)?,
+        })
+    }
 }
 
 impl Raft {

@@ -254,6 +254,11 @@ section! { Cluster {
     accepted_token_file: Option<PathBuf> = None,
     /// zone whose nodes lead all groups while they are healthy; must be the same on all members
     leader_zone: Option<String> = None,
+    /// spread the leaders of the groups evenly over the members that have this setting
+    balance_leaders: bool = false,
+    /// have the cluster add this node if it starts without data; needs peers, cluster.token_file
+    /// and raft.begin_with_all
+    auto_join: bool = false,
 } }
 
 section! { Tls {

@@ -47,6 +47,19 @@ fn unknown_key_is_rejected_with_a_suggestion() {
 }
 
 #[test]
+fn join_on_the_command_line_overrides_the_peers_in_the_file() {
+    let arguments = Overrides {
+        join: true,
+        ..Overrides::default()
+    };
+
+    for text in ["peers = ['127.0.0.1:8701', 'b:1']", "peers = ['b:1']"] {
+        let settings = Settings::from_text(&arguments, text).unwrap();
+        assert!(settings.initial.peers.is_empty(), "{text}");
+    }
+}
+
+#[test]
 fn invalid_values_are_rejected() {
     for (text, expected) in [
         (
@@ -78,6 +91,11 @@ fn invalid_values_are_rejected() {
         (
             "[cluster]\ntoken_file = '/no/such/file'",
             "cluster.token_file = \"/no/such/file\": No such file",
+        ),
+        ("cluster.auto_join = true", "needs cluster.token_file"),
+        (
+            "cluster = { auto_join = true, token_file = 'token' }",
+            "needs raft.begin_with_all",
         ),
         ("[tls]\nca = 'x'", "tls.certificate is missing"),
         ("[wal]\nsegment_bytes = 16777217", "a multiple of 4096"),

@@ -19,7 +19,7 @@ pub enum Availability {
     NoMajority,
     /// The node makes no progress, while the other members may continue without it.
     CutOff,
-    /// The node was removed, or a forced recovery left it out.
+    /// The node was removed, a forced recovery left it out, or a majority rejects its token.
     Fenced,
 }
 

@@ -26,7 +26,7 @@ pub enum TlsSupport {
     Loopback,
 }
 
-/// The behaviour of a port while its node has no majority. A fenced node suspends all client ports.
+/// The behaviour of a port while its node has no majority. A fenced node closes all client ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WithoutMajority {
     /// The port stays open, and its role decides on each request.

@@ -4,7 +4,8 @@
 //! that have proved the token. For an individual group, it also accepts them from the addresses in
 //! that group's `jraft` list.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::str::FromStr;
@@ -88,6 +89,8 @@ pub(crate) struct Admission {
     pub(crate) handshakes_rejected: Cell<u64>,
     /// Number of outbound handshakes that failed.
     pub(crate) handshakes_failed: Cell<u64>,
+    /// The nodes whose last complete handshake has rejected this node's token.
+    token_rejected_by: RefCell<BTreeSet<String>>,
     log_limit: LogRateLimiter,
 }
 
@@ -101,6 +104,7 @@ impl Admission {
             unauthenticated_rejected: Cell::default(),
             handshakes_rejected: Cell::default(),
             handshakes_failed: Cell::default(),
+            token_rejected_by: RefCell::default(),
             log_limit: LogRateLimiter::default(),
         }
     }
@@ -154,6 +158,22 @@ impl Admission {
         increment(&self.handshakes_rejected);
         if let Some(unlogged) = self.log_limit.allow_line() {
             tracing::warn!(%from, unlogged, "rejected the handshake of another node: {reason}");
+        }
+    }
+}
+
+impl Node {
+    /// Returns the nodes that have rejected this node's cluster token, and not accepted it since.
+    pub fn token_rejected_by(&self) -> BTreeSet<String> {
+        self.admission.token_rejected_by.borrow().clone()
+    }
+
+    pub(crate) fn record_token_verdict(&self, peer: String, is_accepted: bool) {
+        let mut rejected_by = self.admission.token_rejected_by.borrow_mut();
+        if is_accepted {
+            rejected_by.remove(&peer);
+        } else {
+            rejected_by.insert(peer);
         }
     }
 }

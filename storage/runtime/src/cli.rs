@@ -13,6 +13,7 @@ use diwan_wire_jraft::{ErrorResponse, Message};
 use crate::handle::NodeHandle;
 use crate::members::{parse_peer_ids, peer_names, with_learners, with_peers};
 use crate::node::Node;
+use crate::peers::node_of;
 
 /// Audit callback that receives the caller's address, the requested change and whether it
 /// succeeded. It must not block.
@@ -358,9 +359,13 @@ fn transfer_leadership(
     };
 
     node.with_group(group_index, |hosted| {
-        hosted.group.raft_mut().transfer_leader(&target)
-    })?;
-    Ok(())
+        hosted.group.raft_mut().transfer_leader(&target)?;
+
+        // A transfer to another member starts the next term.
+        let term = hosted.group.raft().status().term;
+        hosted.chosen_term = Some(term + u64::from(node_of(&target) != node_of(&node.id)));
+        Ok(())
+    })
 }
 
 /// Returns the response that names the group's leader.

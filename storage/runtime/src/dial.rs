@@ -5,7 +5,7 @@ use std::path::Path;
 
 use diwan_core_net::bolt::{Opening, OpeningError, OpeningFactory};
 use diwan_core_net::{ClientTls, ServerTls, TlsError};
-use diwan_storage_replica::hello::{self, ClusterToken, Dialer, Message, Nonce};
+use diwan_storage_replica::hello::{self, ClusterToken, Dialer, Message, Nonce, RejectionReason};
 use diwan_wire_bolt::{Frame, FrameWriter, Head, Kind, Status};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::mpsc;
@@ -106,11 +106,13 @@ impl DialOptions {
         }
 
         let target_name = if self.names_node { node } else { "" }.to_owned();
+        let peer = node.to_owned();
         let tasks = tasks.clone();
         Some(std::sync::Arc::new(move || {
             Box::new(TokenHandshake {
                 dialer: generate_nonce()
                     .map(|nonce| Dialer::new(token.clone(), &target_name, nonce)),
+                peer: peer.clone(),
                 tasks: tasks.clone(),
             })
         }))
@@ -127,6 +129,8 @@ pub(crate) fn generate_nonce() -> Option<Nonce> {
 /// The dialer's side of the token handshake on one connection.
 struct TokenHandshake {
     dialer: Option<Dialer>,
+    /// The name of the node that is dialled.
+    peer: String,
     tasks: mpsc::UnboundedSender<Task>,
 }
 
@@ -142,8 +146,25 @@ impl Opening for TokenHandshake {
                 increment(&node.admission.handshakes_failed)
             }));
         }
+
+        let is_accepted = matches!(frame, Ok(None));
+        if is_accepted || response.is_some_and(rejects_token) {
+            let peer = self.peer.clone();
+            let _ = self.tasks.send(Box::new(move |node| {
+                node.record_token_verdict(peer, is_accepted)
+            }));
+        }
         Ok(frame?)
     }
+}
+
+fn rejects_token(response: &Frame<'_>) -> bool {
+    matches!(
+        Message::decode(response.content),
+        Ok(Message::Refused(
+            RejectionReason::OtherToken | RejectionReason::NoToken
+        ))
+    )
 }
 
 impl TokenHandshake {

@@ -119,6 +119,8 @@ pub(crate) struct HostedGroup {
     pub(crate) change_callbacks: Vec<ChangeCallback>,
     /// Epoch and first index of a new leadership, which starts once that index is applied.
     pub(crate) leading_at: Option<(u64, u64)>,
+    /// The term whose leader an operator has last chosen through this member.
+    pub(crate) chosen_term: Option<u64>,
     pub(crate) snapshots: SnapshotState,
 }
 

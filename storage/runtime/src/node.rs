@@ -710,6 +710,16 @@ impl Node {
             hosted.group.raft_mut().transfer_leader(to)
         })
     }
+
+    /// Returns the groups whose leadership an operator has transferred from this node, each with
+    /// the term of the chosen leader.
+    pub fn chosen_terms(&self) -> Vec<(String, u64)> {
+        let groups = self.hosted.borrow();
+        let terms = groups.iter();
+        terms
+            .filter_map(|hosted| Some((hosted.name.clone(), hosted.chosen_term?)))
+            .collect()
+    }
 }
 
 /// Spawns a thread for blocking work. It exits when the returned sender is dropped.

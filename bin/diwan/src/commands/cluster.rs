@@ -1,10 +1,12 @@
 //! `diwan cluster`: shows and changes the members of all Raft groups together.
 
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_core_terminal::time::{format_duration, format_time, parse_millis};
 use diwan_core_terminal::{columns, progress};
+use diwan_node::peer_check::{PeerCheckError, unlisted_voters};
 use diwan_storage_raft::PeerId;
 use diwan_wire_admin::cluster::{ClusterStatus, MembershipQuery, MembershipResult, TakeoverReport};
 
@@ -49,6 +51,15 @@ enum Command {
         old: OldNode,
         #[command(flatten)]
         new: NewNode,
+    },
+    /// Exit with 1 if the running cluster has a voter that is not among the peers of a settings file
+    CheckPeers {
+        /// Settings file with the peers, the cluster token and the node port's certificate
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Exit with 0 if no leader can be reached through those peers
+        #[arg(long)]
+        allow_unreachable: bool,
     },
     /// Continue after the loss of a majority, with the nodes that share this node's data
     Recover {
@@ -98,8 +109,8 @@ impl RunCommand for Cluster {
     const ABOUT: &'static str = "Show the health of the cluster, and add or remove nodes";
 
     fn run(mut self) -> Result<ExitCode> {
-        // All commands except `status` are membership changes with an old node, a new node, both or
-        // none.
+        // All commands except `status` and `check-peers` are membership changes with an old node, a
+        // new node, both or none.
         let (change, old, new) = match self.command {
             Command::Status { check } => {
                 let request = self.node.api("/cluster").get(&[]);
@@ -109,6 +120,10 @@ impl RunCommand for Cluster {
                     .is_empty();
                 return Ok(crate::exit_code(is_healthy || !check));
             }
+            Command::CheckPeers {
+                config,
+                allow_unreachable,
+            } => return check_peers(&config, allow_unreachable),
             Command::Recover { .. } => ("recover", None, None),
             Command::Switchover => ("switchover", None, None),
             Command::Takeover { .. } => ("takeover", None, None),
@@ -145,6 +160,24 @@ impl RunCommand for Cluster {
         self.node.print(&response, || format_change(&result));
         Ok(crate::exit_code(result.done))
     }
+}
+
+fn check_peers(config: &Path, allow_unreachable: bool) -> Result<ExitCode> {
+    let voters = match crate::block_on(unlisted_voters(config))? {
+        Err(error @ PeerCheckError::Unavailable(_)) if allow_unreachable => {
+            println!("Not checked: {error}");
+            return Ok(ExitCode::SUCCESS);
+        }
+        result => result?,
+    };
+
+    if voters.is_empty() {
+        println!("The peers include every voter.");
+    }
+    for voter in &voters {
+        println!("{voter} is still a voter; first run `diwan cluster remove {voter}`");
+    }
+    Ok(crate::exit_code(voters.is_empty()))
 }
 
 fn join_names(names: &[String]) -> Option<String> {

@@ -28,7 +28,8 @@ pub(super) struct Server {
     /// All members of a new cluster, including this node; applies only to the first start
     #[arg(long, value_name = "IP:PORT,..", value_delimiter = ',')]
     peers: Vec<String>,
-    /// Start without members, and wait until `diwan cluster add` adds this node to a cluster
+    /// Start without members, and wait until `diwan cluster add` adds this node to a cluster;
+    /// overrides `peers` in the settings
     #[arg(long, conflicts_with = "peers")]
     join: bool,
     /// Store the replicated logs in etcd://HOST:PORT,HOST:PORT/PREFIX or

@@ -189,7 +189,7 @@ impl Assessment {
         // Track whether this node has been removed. Its own log may not show that, so the leaders'
         // reports count too.
         let is_member = log.members.contains(&own_report.name);
-        tracker.has_been_member |= is_member;
+        tracker.has_been_member |= is_member && log.last_index > 0;
         tracker.is_unreachable = view.is_unreachable_for_a_majority();
         if !is_member {
             tracker.outside_at = Some(now);
@@ -215,7 +215,9 @@ impl Assessment {
         // The only voter cannot be cut off from a majority.
         let is_alone = log.voters.iter().all(|voter| *voter == own_report.name);
         let makes_progress = idle < CUT_OFF_AFTER && !own_report.is_disk_hung;
-        let availability = if is_removed || own_report.superseded_by.is_some() {
+        let is_fenced =
+            is_removed || own_report.superseded_by.is_some() || own_report.is_token_rejected();
+        let availability = if is_fenced {
             Availability::Fenced
         } else if makes_progress || is_alone {
             Availability::Serving
@@ -227,6 +229,7 @@ impl Assessment {
 
         LogHealth {
             availability,
+            is_removed,
             is_stalled: replicating >= STALLED_AFTER,
             ..log.clone()
         }

@@ -66,11 +66,11 @@ impl Enforcement {
         self.users
             .set_suspended(users_availability == Availability::Fenced);
 
-        let best = own.logs.values().map(|log| log.availability).min();
+        let best = own.best_availability();
         for role in ROLES {
             // A role without a log is fenced when all other roles are.
             let availability = self.view.availability(role.logs);
-            let availability = availability.max(best.unwrap_or_default());
+            let availability = availability.max(best);
 
             match availability {
                 Availability::Serving => _ = self.cut_off_since.remove(role.name),
@@ -87,7 +87,10 @@ impl Enforcement {
                     WithoutMajority::Pause => is_pausing,
                     WithoutMajority::Close => availability != Availability::Serving,
                 };
-                self.transport.policy(port.key).set_suspended(is_suspended);
+                let policy = self.transport.policy(port.key);
+                policy.set_suspended(is_suspended);
+                // Roles can share a socket, so it closes only if all of them are fenced.
+                policy.set_closed(best == Availability::Fenced);
             }
         }
     }

@@ -1,6 +1,6 @@
-//! Decides when this node hands a log over: to a member in `cluster.leader_zone`, or to any healthy
-//! member if its own disk is full. It performs no I/O, and all times are readings of the monitor's
-//! clock.
+//! Decides when this node hands a log over: to a member in `cluster.leader_zone`, to one that leads
+//! fewer logs, or to any healthy member if its own disk is full. It performs no I/O, and all times
+//! are readings of the monitor's clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use diwan_storage_raft::{PeerId, Priority};
 
 use super::assessment::Peers;
 use super::report::HealthReport;
+use crate::all_logs;
 
 /// Interval between two checks of the candidates. It is longer than that of their reports.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -30,6 +31,9 @@ struct LogCandidates {
     required_index: u64,
     healthy_since: BTreeMap<String, Duration>,
     next_transfer_at: Duration,
+    /// The last term whose leader an operator has chosen. The previous leader, which reports that,
+    /// forgets it when it restarts.
+    chosen_term: Option<u64>,
 }
 
 impl LeaderPreference {
@@ -40,14 +44,12 @@ impl LeaderPreference {
         own: &HealthReport,
         peers: &Peers,
     ) -> Vec<(String, PeerId)> {
-        // A node in the leader zone hands over only with a full disk, and then takes no log back.
-        // Two nodes therefore cannot pass a log back and forth.
-        let is_outside_leader_zone =
-            own.placement.leader_zone.is_some() && !own.placement.is_in_leader_zone();
+        // A node in the leader zone hands over only with a full disk, and then takes no log back,
+        // or to reduce an imbalance. Two nodes therefore cannot pass a log back and forth.
         // Some logs may still have preallocated space, but their leader makes the backups and
         // uploads, for which it needs a current copy of all logs.
-        let may_hand_over = is_outside_leader_zone || own.is_disk_full;
-        if !may_hand_over || now < self.next_check_at {
+        let must_hand_over = own.placement.is_outside_leader_zone() || own.is_disk_full;
+        if !(must_hand_over || own.placement.balances_leaders) || now < self.next_check_at {
             return Vec::new();
         }
         self.next_check_at = now + CHECK_INTERVAL;
@@ -57,19 +59,37 @@ impl LeaderPreference {
             let candidates = self.logs.entry(name.clone()).or_default();
             let required_index =
                 std::mem::replace(&mut candidates.required_index, log.committed_index);
+            if is_chosen_by_operator(name, own, peers) {
+                candidates.chosen_term = Some(log.term);
+            }
+
+            // The `system` group stays, because its leader may be making a backup.
+            let may_balance = own.placement.balances_leaders
+                && candidates.chosen_term != Some(log.term)
+                && all_logs().any(|role_log| role_log == name);
+            let is_better = |candidate: &HealthReport| {
+                own.is_disk_full
+                    || must_hand_over && is_in_leader_zone(candidate, own)
+                    || may_balance && reduces_imbalance(candidate, own)
+            };
 
             let reports = log
                 .voters
                 .iter()
                 .filter_map(|voter| peers.get(voter)?.current_report(now));
-            let healthy = reports.filter(|report| can_take_over(report, own, name, required_index));
+            let healthy = reports.filter(|report| {
+                is_better(report) && can_take_over(report, own, name, required_index)
+            });
             let healthy_since = healthy.map(|report| {
                 let since = candidates.healthy_since.get(&report.name);
                 (report.name.clone(), since.copied().unwrap_or(now))
             });
             candidates.healthy_since = healthy_since.collect();
 
-            if let Some(successor) = candidates.choose_successor(now) {
+            // The numbers of led logs change with each transfer, so balancing moves one at a time.
+            if (must_hand_over || transfers.is_empty())
+                && let Some(successor) = candidates.choose_successor(now, own)
+            {
                 transfers.push((name.clone(), successor));
             }
         }
@@ -78,23 +98,55 @@ impl LeaderPreference {
 }
 
 impl LogCandidates {
-    fn choose_successor(&mut self, now: Duration) -> Option<PeerId> {
+    fn choose_successor(&mut self, now: Duration, own: &HealthReport) -> Option<PeerId> {
         if now < self.next_transfer_at {
             return None;
         }
 
-        let proven = self
+        let successor = self
             .healthy_since
             .iter()
-            .filter(|(_, since)| now >= **since + PROBATION);
-        let mut proven = proven.filter_map(|(name, _)| name.parse::<PeerId>().ok());
-        let successor = proven.find(|peer| peer.priority() != Priority::Never)?;
+            .filter(|(_, since)| now >= **since + PROBATION)
+            .filter_map(|(name, _)| name.parse::<PeerId>().ok())
+            .filter(|peer| peer.priority() != Priority::Never)
+            .min_by_key(|peer| count_led_logs(own, &peer.to_string()))?;
         self.next_transfer_at = now + TRANSFER_INTERVAL;
         Some(successor)
     }
 }
 
-/// Returns whether `candidate` is a healthy follower of this node, and a better leader.
+/// Returns how many logs `node` leads, as far as this node knows.
+fn count_led_logs(own: &HealthReport, node: &str) -> usize {
+    let leaders = own.logs.values().filter_map(|log| log.leader.as_ref());
+    leaders.filter(|leader| *leader == node).count()
+}
+
+/// Returns whether the current leader of a log results from `diwan raft transfer-leader`.
+fn is_chosen_by_operator(log: &str, own: &HealthReport, peers: &Peers) -> bool {
+    let term = own.logs.get(log).map(|log| log.term);
+    let reports = peers.values().filter_map(|peer| peer.report.as_ref());
+    let mut logs = reports
+        .chain([own])
+        .filter_map(|report| report.logs.get(log));
+    logs.any(|log| log.chosen_term == term)
+}
+
+fn is_in_leader_zone(candidate: &HealthReport, own: &HealthReport) -> bool {
+    candidate.wants_to_lead && candidate.placement.zone == own.placement.leader_zone
+}
+
+/// Returns whether the leaders are spread more evenly once `candidate` has one of this node's logs.
+fn reduces_imbalance(candidate: &HealthReport, own: &HealthReport) -> bool {
+    let is_eligible = match own.placement.leader_zone {
+        Some(_) => is_in_leader_zone(candidate, own),
+        None => candidate.wants_to_lead,
+    };
+    is_eligible
+        && candidate.placement.balances_leaders
+        && count_led_logs(own, &candidate.name) + 1 < count_led_logs(own, &own.name)
+}
+
+/// Returns whether `candidate` is a healthy follower of this node.
 fn can_take_over(
     candidate: &HealthReport,
     own: &HealthReport,
@@ -110,12 +162,9 @@ fn can_take_over(
         .logs
         .get(log)
         .is_some_and(|log| log.leader.as_ref() == Some(&own.name));
-    let is_preferred =
-        candidate.wants_to_lead && candidate.placement.zone == own.placement.leader_zone;
 
     is_leader
         && is_current_follower
-        && (is_preferred || own.is_disk_full)
         && candidate.epoch == own.epoch
         && !candidate.is_disk_full
         && !candidate.is_disk_hung
@@ -228,5 +277,123 @@ mod tests {
         for (index, fault) in faults.into_iter().enumerate() {
             assert_eq!(transfer_times("west", fault), [0; 0], "fault {index}");
         }
+    }
+
+    /// The nodes `a:1`, `b:1` and `c:1`, of which the first leads all of seven logs.
+    struct Balancing {
+        reports: Vec<HealthReport>,
+        preferences: [LeaderPreference; 3],
+        second: u64,
+        transfer_count: usize,
+    }
+
+    impl Balancing {
+        fn new(zones: [&str; 3], leader_zone: Option<&str>) -> Self {
+            let names = ["a:1", "b:1", "c:1"].map(str::to_owned);
+            let log = LogHealth {
+                leader: Some(names[0].clone()),
+                voters: names.clone().into(),
+                term: 1,
+                ..LogHealth::default()
+            };
+            let logs = ["system", "config", "job", "mq", "registry", "saga", "tx"];
+
+            let reports = names
+                .into_iter()
+                .zip(zones)
+                .map(|(name, zone)| HealthReport {
+                    name,
+                    placement: Placement {
+                        balances_leaders: true,
+                        ..Placement::from_settings(Some(zone), leader_zone).unwrap()
+                    },
+                    wants_to_lead: leader_zone.is_none_or(|leader_zone| leader_zone == zone),
+                    logs: logs.map(|name| (name.to_owned(), log.clone())).into(),
+                    ..HealthReport::default()
+                });
+            Self {
+                reports: reports.collect(),
+                preferences: Default::default(),
+                second: 0,
+                transfer_count: 0,
+            }
+        }
+
+        /// Runs for five minutes, and returns the number of logs that each node then leads.
+        fn run(&mut self) -> [usize; 3] {
+            for _ in 0..300 {
+                self.second += 1;
+                (0..3).for_each(|index| self.step(index));
+            }
+            [0, 1, 2].map(|index| count_led_logs(&self.reports[0], &self.reports[index].name))
+        }
+
+        fn step(&mut self, index: usize) {
+            let now = Duration::from_secs(self.second);
+            let own = &self.reports[index];
+            let others = self.reports.iter().filter(|report| report.name != own.name);
+            let peers = others.map(|report| {
+                let peer = PeerState {
+                    report: Some(report.clone()),
+                    reported_at: now,
+                    ..PeerState::default()
+                };
+                (report.name.clone(), peer)
+            });
+
+            for (name, successor) in self.preferences[index].step(now, own, &peers.collect()) {
+                self.transfer_count += 1;
+                for report in &mut self.reports {
+                    let log = report.logs.get_mut(&name).unwrap();
+                    log.leader = Some(successor.to_string());
+                    log.term += 1;
+                }
+            }
+        }
+
+        /// Sets the chosen term that `b:1` reports for all logs.
+        fn report_chosen_term(&mut self, term: Option<u64>) {
+            for log in self.reports[1].logs.values_mut() {
+                log.chosen_term = term;
+            }
+        }
+    }
+
+    #[test]
+    fn balancing_spreads_the_leaders_with_the_fewest_transfers() {
+        for (leader_zone, expected, transfer_count) in
+            [(None, [3, 2, 2], 4), (Some("east"), [4, 3, 0], 3)]
+        {
+            let mut cluster = Balancing::new(["east", "east", "west"], leader_zone);
+
+            assert_eq!(cluster.run(), expected);
+            assert_eq!(cluster.transfer_count, transfer_count);
+            assert_eq!(cluster.reports[0].logs["system"].term, 1);
+        }
+    }
+
+    #[test]
+    fn balancing_skips_members_that_are_unfit_or_lack_the_setting() {
+        let mut cluster = Balancing::new(["east"; 3], None);
+        cluster.reports[1].wants_to_lead = false;
+        cluster.reports[2].placement.balances_leaders = false;
+
+        assert_eq!(cluster.run(), [7, 0, 0]);
+    }
+
+    #[test]
+    fn balancing_leaves_the_choice_of_an_operator_alone_until_the_next_election() {
+        let mut cluster = Balancing::new(["east"; 3], None);
+        cluster.report_chosen_term(Some(1));
+        assert_eq!(cluster.run(), [7, 0, 0]);
+
+        // The previous leader restarts.
+        cluster.report_chosen_term(None);
+        assert_eq!(cluster.run(), [7, 0, 0]);
+
+        let reports = cluster.reports.iter_mut();
+        let logs = reports.flat_map(|report| report.logs.values_mut());
+        logs.for_each(|log| log.term += 1);
+        assert_eq!(cluster.run(), [3, 2, 2]);
     }
 }

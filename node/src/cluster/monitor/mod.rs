@@ -3,12 +3,14 @@
 //! Nodes exchange a `report` every second (`exchange`). The `assessment` derives from these reports
 //! whether this node is fenced, cut off or stalled, and `enforcement` applies the result. The
 //! reports also carry the cluster-wide settings, and the zones from which `leader_preference`
-//! chooses the leaders. A standby adds the age of its copy (`standby_progress`).
+//! chooses the leaders. A standby adds the age of its copy (`standby_progress`), and a new node the
+//! logs that it is `joining`.
 
 mod assessment;
 mod disk_probe;
 mod enforcement;
 mod exchange;
+mod joining;
 mod leader_preference;
 mod persistent_state;
 mod recovery_intent;
@@ -63,6 +65,8 @@ pub(crate) struct Monitor {
     data: Arc<Path>,
     state: Arc<Mutex<MonitorState>>,
     memory: watch::Sender<PersistentState>,
+    /// The logs that this node has not joined yet.
+    unjoined_logs: watch::Sender<BTreeSet<String>>,
 }
 
 struct MonitorState {
@@ -81,6 +85,7 @@ struct Ticker {
     monitor: Monitor,
     settings: SharedSettings,
     placement: Placement,
+    auto_join: bool,
     leader_preference: LeaderPreference,
     static_members: BTreeSet<String>,
     disk_probe: DiskProbe,
@@ -97,6 +102,7 @@ impl Monitor {
         data: &Path,
         settings: SharedSettings,
         placement: Placement,
+        auto_join: bool,
         static_members: BTreeSet<String>,
         enforcement: Enforcement,
     ) -> io::Result<Self> {
@@ -111,6 +117,7 @@ impl Monitor {
             clock: clock.ok_or_else(|| io::Error::other("the node has stopped"))?,
             data: data.into(),
             memory: watch::Sender::new(memory),
+            unjoined_logs: watch::Sender::default(),
             state: Arc::new(Mutex::new(MonitorState {
                 now: Duration::ZERO,
                 ticked_at: Instant::now(),
@@ -129,6 +136,7 @@ impl Monitor {
             monitor: monitor.clone(),
             settings,
             placement,
+            auto_join,
             leader_preference: LeaderPreference::default(),
             static_members,
             disk_probe: DiskProbe::start(data)?,
@@ -145,6 +153,12 @@ impl Monitor {
             sleep(TICK_AT_START).await;
         }
         ticker.tick().await;
+
+        let unjoined = joining::logs_to_join(&monitor.own_report(), &monitor.logs_led_elsewhere());
+        if !unjoined.is_empty() {
+            tracing::info!(logs = ?unjoined, "the client ports stay closed until this node is a member");
+        }
+        monitor.unjoined_logs.send_replace(unjoined);
 
         diwan_core_cold::spawn(monitor.clone().track_standby_progress(progress_path));
         diwan_core_cold::spawn(async move {
@@ -168,6 +182,22 @@ impl Monitor {
 
         let has_data = state.own.logs.values().any(|log| log.last_index > 0);
         has_data && state.own.other_members().iter().any(is_pending)
+    }
+
+    /// Waits until this node has joined its cluster and each of `logs`, and is not fenced.
+    pub(crate) async fn until_joined(&self, logs: &[&str]) {
+        let log_count = self.state().own.logs.len();
+        let has_joined = |unjoined: &BTreeSet<String>| {
+            let has_joined_any = unjoined.is_empty() || unjoined.len() < log_count;
+            has_joined_any && logs.iter().all(|log| !unjoined.contains(*log))
+        };
+
+        // The wait cannot fail, because `self` has the sender.
+        let _ = self.unjoined_logs.subscribe().wait_for(has_joined).await;
+
+        while self.state().own.best_availability() == Availability::Fenced {
+            sleep(TICK).await;
+        }
     }
 
     pub(crate) fn own_report(&self) -> HealthReport {
@@ -292,7 +322,7 @@ impl Monitor {
         for (name, help, value) in [
             (
                 "diwan_node_fenced",
-                "1 if the node was removed, or a forced recovery left it out",
+                "1 if the node was removed, a forced recovery left it out, or a majority rejects its token",
                 f64::from(worst_availability == Some(Availability::Fenced)),
             ),
             (
@@ -352,6 +382,13 @@ impl Ticker {
         self.enforcement
             .restrict_elections(&monitor.node, &self.assessment, &own);
         self.enforcement.restrict_clients(now, &own);
+        // This starts the roles, so it comes after they have been given the log's availability.
+        monitor.unjoined_logs.send_modify(|unjoined| {
+            unjoined.retain(|log| !joining::has_joined(&own, log));
+            if self.auto_join {
+                own.wants_to_join.clone_from(unjoined);
+            }
+        });
         for (log, successor) in self.leader_preference.step(now, &own, &state.peers) {
             enforcement::hand_over(&monitor.node, log, successor);
         }
@@ -375,8 +412,15 @@ impl Ticker {
         // with an older epoch.
         let epoch = Epoch::from_suffix(&node.cluster_suffix().await?);
 
-        let groups = metrics.groups.iter();
-        let logs = groups.map(|group| (group.name.clone(), LogHealth::from_metrics(group)));
+        let chosen_terms = node.ask_each(|node| node.chosen_terms()).await?.concat();
+        let logs = metrics.groups.iter().map(|group| {
+            let chosen = chosen_terms.iter().find(|(name, _)| *name == group.name);
+            let log = LogHealth {
+                chosen_term: chosen.map(|(_, term)| *term),
+                ..LogHealth::from_metrics(group)
+            };
+            (group.name.clone(), log)
+        });
         let mut disks = std::iter::once(&metrics.disk).chain(&metrics.entries_disk);
         Some(HealthReport {
             name: metrics.id.to_string(),
@@ -386,6 +430,7 @@ impl Ticker {
             placement: self.placement.clone(),
             wants_to_lead: self.wants_to_lead().await?,
             static_members: self.static_members.clone(),
+            token_rejected_by: node.ask(|node| node.token_rejected_by()).await?,
             is_disk_full: disks.any(|disk| disk.wal.full),
             ..HealthReport::default()
         })
@@ -393,7 +438,7 @@ impl Ticker {
 
     async fn wants_to_lead(&self) -> Option<bool> {
         let node = &self.monitor.node;
-        if !self.placement.is_in_leader_zone() || !node.damage().is_empty() {
+        if self.placement.is_outside_leader_zone() || !node.damage().is_empty() {
             return Some(false);
         }
 

@@ -21,12 +21,16 @@ pub(crate) struct HealthReport {
     pub(crate) logs: BTreeMap<String, LogHealth>,
     pub(crate) settings: SharedSettings,
     pub(crate) placement: Placement,
-    /// Whether the node is in the leader zone, and has a correct clock and no damaged file.
+    /// Whether the node is not outside the leader zone, and has a correct clock and no damaged file.
     pub(crate) wants_to_lead: bool,
     /// The configured peers of a node whose logs are in an external store.
     pub(crate) static_members: BTreeSet<String>,
     /// The nodes that may be running, but have not responded to this node for some time.
     pub(crate) unreachable: BTreeSet<String>,
+    /// The nodes that reject this node's cluster token.
+    pub(crate) token_rejected_by: BTreeSet<String>,
+    /// The logs that the node has not joined yet, if it has `cluster.auto_join`.
+    pub(crate) wants_to_join: BTreeSet<String>,
     pub(crate) is_disk_full: bool,
     pub(crate) is_disk_hung: bool,
     /// The age of the report when it was sent. It grows while one of the node's threads hangs.
@@ -45,6 +49,9 @@ pub(crate) struct HealthReport {
 pub(crate) struct LogHealth {
     pub(crate) cluster_id: Option<String>,
     pub(crate) leader: Option<String>,
+    pub(crate) term: u64,
+    /// The last term whose leader an operator has chosen through this node.
+    pub(crate) chosen_term: Option<u64>,
     pub(crate) voters: BTreeSet<String>,
     /// During a change of the members, this includes the former learners.
     pub(crate) learners: BTreeSet<String>,
@@ -56,6 +63,8 @@ pub(crate) struct LogHealth {
     pub(crate) committed_index: u64,
     pub(crate) applied_index: u64,
     pub(crate) availability: Availability,
+    /// Whether the node knows that it was removed. Earlier releases never set it.
+    pub(crate) is_removed: bool,
     /// Whether the node has stopped storing the leader's entries.
     pub(crate) is_stalled: bool,
 }
@@ -73,6 +82,7 @@ impl LogHealth {
         Self {
             cluster_id: status.cluster_id.map(|id| id.to_string()),
             leader: status.leader.as_ref().map(PeerId::to_string),
+            term: status.term,
             voters: voters.map(PeerId::to_string).collect(),
             learners: learners.map(PeerId::to_string).collect(),
             members: members.map(PeerId::to_string).collect(),
@@ -157,6 +167,29 @@ impl HealthReport {
         (!names.is_empty()).then(|| names.join(", "))
     }
 
+    /// Returns the best availability of a log. An empty log is never fenced, so it counts only if
+    /// there is no other.
+    pub(super) fn best_availability(&self) -> Availability {
+        let logs = self.logs.values();
+        let best = logs.min_by_key(|log| (log.last_index == 0, log.availability));
+        best.map(|log| log.availability).unwrap_or_default()
+    }
+
+    /// Returns whether most voters of a log reject this node's token. The node then cannot learn
+    /// whether it is still a member.
+    pub(super) fn is_token_rejected(&self) -> bool {
+        self.logs.values().any(|log| {
+            2 * log.voters.intersection(&self.token_rejected_by).count() > log.voters.len()
+        })
+    }
+
+    /// Returns whether the rejected token is the only reason why the node is fenced.
+    pub(crate) fn is_fenced_by_token_alone(&self) -> bool {
+        self.is_token_rejected()
+            && self.superseded_by.is_none()
+            && self.logs.values().all(|log| !log.is_removed)
+    }
+
     /// Explains why the node is fenced, if it is.
     pub(crate) fn describe_fence(&self) -> Option<String> {
         let name = &self.name;
@@ -165,6 +198,13 @@ impl HealthReport {
                 "a forced recovery started epoch {} without it",
                 epoch.number
             ),
+            None if self.is_fenced_by_token_alone() => {
+                let others = Vec::from_iter(self.token_rejected_by.iter().cloned()).join(", ");
+                return Some(format!(
+                    "{name} has stopped serving clients, because {others} reject its cluster \
+                     token; give it their token in cluster.token_file, and restart it"
+                ));
+            }
             None => {
                 let logs = self.log_names(|log| log.availability == Availability::Fenced)?;
                 format!("it is not a member of {logs} any more")

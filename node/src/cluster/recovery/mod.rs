@@ -208,7 +208,8 @@ fn newest_complete_copy_ms(monitor: &Monitor, survivors: &BTreeSet<&PeerId>) -> 
 /// discard the nodes with the newest data.
 async fn check_is_current(node: &NodeHandle, monitor: &Monitor) -> Result<(), RecoveryError> {
     let own_report = monitor.own_report();
-    if own_report.describe_fence().is_some() {
+    // The members that have rejected the token may be lost by now. The recovery probes them itself.
+    if own_report.describe_fence().is_some() && !own_report.is_fenced_by_token_alone() {
         return Err(RecoveryError::Fenced);
     }
 

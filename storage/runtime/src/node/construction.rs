@@ -191,6 +191,7 @@ fn host_group(
         reads: HashMap::new(),
         change_callbacks: Vec::new(),
         leading_at: None,
+        chosen_term: None,
         snapshots: SnapshotState {
             newest_bytes: newest.as_ref().map_or(0, |meta| {
                 snapshot::size_on_disk(&directory, meta.last.index)

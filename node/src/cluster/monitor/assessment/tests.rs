@@ -237,3 +237,24 @@ fn a_longer_log_with_other_voters_shows_that_the_members_are_outdated() {
     assert!(newer.has_newer_members_than(&outdated));
     assert!(!outdated.has_newer_members_than(&newer));
 }
+
+#[test]
+fn a_node_is_fenced_while_most_voters_reject_its_token() {
+    let mut assessment = Assessment::new(Fences::default());
+
+    for (rejected_by, expected) in [(&["b"][..], Serving), (&["b", "c"], Fenced), (&[], Serving)] {
+        let mut own = HealthReport {
+            token_rejected_by: rejected_by.iter().map(ToString::to_string).collect(),
+            ..healthy_report("a")
+        };
+
+        assessment.step(Duration::ZERO, &mut own, &Peers::new());
+
+        assert_eq!(own.logs[LOG].availability, expected, "{rejected_by:?}");
+        let fence = own.describe_fence().unwrap_or_default();
+        assert_eq!(
+            fence.contains("b, c reject its cluster token"),
+            expected == Fenced
+        );
+    }
+}
