@@ -6,7 +6,8 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: diwan
-  labels: { app: diwan }
+  labels:
+    app: diwan
 spec:
   maxUnavailable: 1
   selector:
@@ -16,10 +17,13 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: diwan-settings
-  labels: { app: diwan }
+  labels:
+    app: diwan
 data:
   diwan.toml: |
     bind = "0.0.0.0"
+    cluster.auto_join = false
+    cluster.balance_leaders = true
     cluster.token_file = "/token/token"
     log.format = "json"
     peers = ["diwan-0.diwan-nodes:8701","diwan-1.diwan-nodes:8701","diwan-2.diwan-nodes:8701"]
@@ -32,7 +36,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: diwan-nodes
-  labels: { app: diwan }
+  labels:
+    app: diwan
 spec:
   # Nodes must resolve each other's names before they can become ready.
   clusterIP: None
@@ -46,7 +51,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: diwan
-  labels: { app: diwan }
+  labels:
+    app: diwan
 spec:
   selector: { app: diwan }
   ports:
@@ -75,10 +81,9 @@ apiVersion: v1
 kind: Service
 metadata:
   name: diwan-discovery
-  labels: { app: diwan }
+  labels:
+    app: diwan
 spec:
-  # Without a majority no pod is ready, but the remaining ones still serve discovery.
-  publishNotReadyAddresses: true
   selector: { app: diwan }
   ports:
     - { name: registry, port: 9600 }
@@ -90,7 +95,8 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: diwan
-  labels: { app: diwan }
+  labels:
+    app: diwan
 spec:
   serviceName: diwan-nodes
   replicas: 3
@@ -102,23 +108,25 @@ spec:
     matchLabels: { app: diwan }
   template:
     metadata:
-      labels: { app: diwan }
+      labels:
+        app: diwan
       annotations:
         prometheus.io/port: "8791"
         prometheus.io/scrape: "true"
         # A node reads its settings only at its start, so a change must replace the pods.
-        checksum/settings: "73ebe85147fcd36a65d2b2c13c1bcd54ae9a265971be40561bf3ef73ca96cd6b"
+        checksum/settings: "ede4fbb5e42254cc051396c65221f8e469f578b6c5dfb16331629bd2971a9c52"
     spec:
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -143,8 +151,10 @@ spec:
               memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: { drop: ["ALL"] }
           # Members cannot be renamed, so they keep their short names. Clients get the full ones.
           args: ["server", "--config", "/etc/diwan/diwan.toml", "--data", "/data/node", "--node", "$(POD).diwan-nodes:8701"]
           env:

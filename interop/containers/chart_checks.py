@@ -1,6 +1,7 @@
 """Installs the chart with Helm, and operates the cluster while the Spring shop uses it from another namespace."""
 
 import base64
+import functools
 import re
 import shlex
 from collections.abc import Mapping
@@ -22,7 +23,7 @@ from .clients import (
     list_instances,
     serving_s3,
 )
-from .commands import REPOSITORY, CommandError, expect, passed
+from .commands import REPOSITORY, CommandError, expect, failing, passed
 from .control_plane import ControlPlane, Namespace
 from .network import Network, act_as_client
 from .remote_shop import RemoteShop
@@ -73,6 +74,9 @@ def check(image: Image, network: Network, work: Path) -> None:
             "secrets": {"mounted": ["authority"]},
             "env": [{"name": "SSL_CERT_FILE", "value": "/secrets/authority/ca.pem"}],
             "settings": {"quota": {"open": True}, "cluster": {"leader_zone": "b"}, "limits": {"cache_bytes_max": 16_777_216}},
+            "storage": {"queue": {"size": "20Gi"}},
+            "securityContext": {"platformAssignsIds": True},
+            "networkPolicy": {"enabled": True},
         }
         release = Release(Namespace(api, NAMESPACE), workers)
         install(release, values, certificates)
@@ -84,6 +88,7 @@ def check(image: Image, network: Network, work: Path) -> None:
         check_minority(release)
         check_restore(release, objects, query)
         check_scaling(release)
+        check_external_addresses(release)
 
 
 def install(release: Release, values: Mapping[str, object], certificates: Path) -> None:
@@ -155,14 +160,17 @@ def check_minority(release: Release) -> None:
     release.workers.failed_pods = set(PODS[1:])
     eventually("no pod is ready", lambda: not any(map(is_pod_ready, release.namespace.pods().values())), interval_s=1)
     eventually("the main Service has no endpoints", lambda: not is_listening(8848, f"diwan.{NAMESPACE}"), interval_s=1)
+    expect("the discovery Service has endpoints", is_listening(8848, f"diwan-discovery.{NAMESPACE}"), False)
+    release.change(discovery={"includeUnreadyPods": True})
 
     # Like a real client, the check retries if the Service sends it to a failed pod.
     nacos = address_of(8848)
     instance = {"serviceName": "late", "ip": "10.9.0.99", "port": "80"}
     eventually_equal("a registration", lambda: call_nacos(nacos, "POST", "ns/instance", None, **instance), (200, "ok"), ignore=(OSError,))
     eventually_equal("the instances", lambda: list_instances(nacos, "late"), ["10.9.0.99:80"], ignore=(OSError,))
-    passed("without a majority, the discovery Service still registers and lists instances")
+    passed("without a majority, the discovery Service can still register and list instances")
 
+    release.change(discovery={"includeUnreadyPods": False})
     release.workers.failed_pods = set()
     release.wait_until_healthy()
 
@@ -173,11 +181,19 @@ def check_restore(release: Release, objects: Mapping[str, bytes], query: str) ->
     backups = eventually("two backups exist", lambda: sorted(key for key in objects if key.endswith(".diwan"))[1:], timeout_s=3 * TIMEOUT_S)
     passed("the cluster makes backups in S3")
 
+    source = f"s3://diwan/{backups[-1]}?{query}"
+    for candidate, phase in [(source.replace(".diwan", "-missing.diwan"), "Failed"), (source, "Succeeded")]:
+        release.change(verifyFrom=candidate)
+        namespace.kubectl("wait", "pod/diwan-verify", "--for", f"jsonpath={{.status.phase}}={phase}", f"--timeout={TIMEOUT_S}s")
+        release.change(verifyFrom="")
+        eventually("the pod is deleted", lambda: "diwan-verify" not in namespace.pods(), interval_s=1)
+    passed("a backup is verified while the nodes run")
+
     namespace.kubectl("delete", "statefulset/diwan")
     eventually("the pods are deleted", lambda: not namespace.pods(), interval_s=1)
     namespace.kubectl("delete", "persistentvolumeclaim", "--selector", "app=diwan")
 
-    release.change(restoreFrom=f"s3://diwan/{backups[-1]}?{query}")
+    release.change(restoreFrom=source)
     namespace.kubectl("wait", "pod/diwan-restore", "--for", "jsonpath={.status.phase}=Succeeded", f"--timeout={TIMEOUT_S}s")
 
     release.change(restoreFrom="")
@@ -191,12 +207,30 @@ def check_restore(release: Release, objects: Mapping[str, bytes], query: str) ->
 
 
 def check_scaling(release: Release) -> None:
-    new_member = "diwan-3.diwan-nodes:8701"
-    release.change(replicas=4)
-    release.node().diwan("cluster", "add", new_member)
+    release.change(replicas=4, settings={"cluster": {"auto_join": True}})
     expect("the number of members", len(release.wait_until_healthy()["nodes"]), 4)
+    passed("a new pod joins without a command")
 
-    release.node().diwan("cluster", "remove", new_member)
+    with failing("pre-upgrade"):
+        release.change(replicas=3)
+    expect("the reason", "diwan-3.diwan-nodes:8701 is still a voter" in release.workers.outputs["diwan-check"], True)
+    expect("the replicas", release.namespace.stateful_set()["spec"]["replicas"], 4)
+
+    release.node().diwan("cluster", "remove", "diwan-3.diwan-nodes:8701")
+    eventually_equal("the ports of the removed node", release.node("diwan-3").exposed_ports, {8443, 8701, 8791})
     release.change(replicas=3)
     expect("the number of members", len(release.wait_until_healthy()["nodes"]), 3)
-    passed("a node is added and removed")
+    passed("`replicas` can be lowered only after the node has been removed")
+
+
+def check_external_addresses(release: Release) -> None:
+    """The Services' own names stand in for the names of load balancers."""
+    hosts = [f"{pod}-external.{NAMESPACE}.{DOMAIN}" for pod in PODS]
+    release.change(external={"pods": [{"host": host} for host in hosts], "sourceRanges": ["10.9.0.0/24"]})
+    release.wait_until_healthy()
+
+    coordinators = [f"{host}:8091" for host in hosts]
+    for host in hosts:
+        read = functools.partial(list_instances, f"{host}:8848", "seata-server", "SEATA_GROUP")
+        eventually_equal(f"the coordinators at {host}", read, coordinators, interval_s=1, ignore=(OSError,))
+    passed("each pod has an external Service, and sends its clients there")

@@ -49,6 +49,10 @@ class Project:
     def down(self) -> None:
         expect("the node's exit status", self.node.server.stop(), 0)
 
+    def run(self, services: Mapping[str, Any], *arguments: str) -> str:
+        """Runs a command as `docker compose run --no-deps diwan` does."""
+        return self._create("run", services["diwan"] | {"command": arguments}).run_to_completion()
+
     def create_first_user(self) -> None:
         self.node.diwan("user", "put", USER, "--role", "admin", stdin=PASSWORD)
 

@@ -1,10 +1,12 @@
 """The Compose file behind NAT: with its defaults, and with other port numbers and the Spring shop."""
 
 import json
+import shutil
+import time
 from pathlib import Path
 
 from namespaces import ROUTER_IP
-from testkit import eventually, eventually_equal, is_listening
+from testkit import TIMEOUT_S, eventually, eventually_equal, is_listening
 
 from .clients import call_nacos, check_console, list_instances
 from .commands import expect, passed
@@ -27,6 +29,7 @@ def check(image: Image, network: Network, work: Path) -> None:
 
     with client.entered():
         ports = check_defaults(project)
+        check_restore(project)
         check_mapped_ports(project, ports, image, work)
 
 
@@ -48,8 +51,32 @@ def check_defaults(project: Project) -> set[int]:
     project.node.diwan("backup", "--verify", Path("/backups") / backup.relative_to(project.volume("backups")))
     passed("the node makes a backup in its volume")
 
-    project.down()
     return ports
+
+
+def check_restore(project: Project) -> None:
+    """Follows the steps in docs/operations/containers.md."""
+    services = project.render({})
+    nacos = f"{NAME}:8848"
+
+    def change_and_count_files() -> int:
+        expect("a change", call_nacos(nacos, "POST", "cs/configs", dataId="busy", group="G", content=str(time.time())), (200, True))
+        return len(list(project.volume("backups").rglob("*")))
+
+    # The first new upload may have started before the last change.
+    count = change_and_count_files()
+    eventually("further uploads", change_and_count_files, lambda new_count: new_count > count + 2, timeout_s=2 * TIMEOUT_S, interval_s=1)
+    project.down()
+
+    project.run(services, "backup", "--list", "/backups")
+    project.run(services, "backup", "--verify", "/backups", "--until", "latest")
+    shutil.rmtree(project.volume("data"))
+    project.run(services, "restore", "/backups", "--until", "latest", "--data", "/data")
+
+    project.up(services)
+    expect("the restored value", call_nacos(nacos, "GET", "cs/configs", dataId="kept", group="G"), (200, "first"))
+    passed("the backups are verified, and restored into a new volume")
+    project.down()
 
 
 def check_mapped_ports(project: Project, ports: set[int], image: Image, work: Path) -> None:

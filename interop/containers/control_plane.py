@@ -20,7 +20,7 @@ ZONE_LABEL = "topology.kubernetes.io/zone"
 # Only the spread constraint keeps a second pod out of the first zone.
 HOST_ZONES = {"a1": "a", "a2": "a", "a3": "a", "a4": "a", "a5": "a", "b1": "b", "b2": "b", "c1": "c"}
 CONTROLLERS = "statefulset,endpointslice,disruption,persistentvolume-binder,pvc-protection,garbagecollector"
-VOLUME_COUNT = 12
+VOLUME_COUNT = 24
 
 
 class ControlPlane:

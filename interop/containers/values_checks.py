@@ -1,5 +1,6 @@
 """Submits the chart to the API server with each of its options, and lets the node check the rendered settings."""
 
+import functools
 import json
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,12 @@ TLS_FILES = {"certificate": "/secrets/certificate/tls.crt", "key": "/secrets/cer
 VALID_VALUES: dict[str, dict[str, Any]] = {
     "defaults": {},
     "single": {"replicas": 1, "placement": {"onePodPerHost": False}, "settings": {"bind": "::"}, "console": {"tlsSecret": "certificate"}},
+    "node-ports": {
+        "external": {"serviceType": "NodePort", "pods": [{"host": "10.1.0.1", "firstNodePort": port} for port in [30100, 30200, 30300]]},
+        "networkPolicy": {"enabled": True},
+        "securityContext": {"platformAssignsIds": True},
+        "settings": {"cluster": {"auto_join": True}},
+    },
     "everything": {
         "image": {"pullPolicy": "Always", "pullSecrets": ["registry"]},
         "replicas": 5,
@@ -32,7 +39,22 @@ VALID_VALUES: dict[str, dict[str, Any]] = {
         },
         "console": {"tlsSecret": "certificate", "serviceType": "LoadBalancer", "serviceAnnotations": {"example.test/internal": "true"}},
         "backup": {"destination": "/backups/diwan", "claimName": "backups", "intervalMinutes": 60, "keep": 48},
-        "storage": {"size": "100Gi", "className": "fast"},
+        "storage": {"size": "100Gi", "className": "fast", "queue": {"size": "1Ti", "className": "large"}},
+        "external": {
+            "pods": [{"host": f"diwan-{ordinal}.example.test", "annotations": {"example.test/address": str(ordinal)}} for ordinal in range(6)],
+            "sourceRanges": ["192.168.0.0/16"],
+        },
+        "discovery": {"includeUnreadyPods": True},
+        "networkPolicy": {
+            "enabled": True,
+            "clientsFrom": [{"namespaceSelector": {"matchLabels": {"team": "shop"}}}],
+            "monitoringFrom": [{"podSelector": {"matchLabels": {"app": "prometheus"}}}],
+            "nodesFrom": [{"ipBlock": {"cidr": "10.2.0.0/16"}}],
+        },
+        "securityContext": {"pod": {"runAsUser": 20_000_000, "supplementalGroups": [5]}, "container": {"readOnlyRootFilesystem": False}},
+        "labels": {"team": "platform"},
+        "podLabels": {"sidecar.istio.io/inject": "false"},
+        "verifyFrom": "/backups/diwan",
         "placement": {
             "whenZonesAreUneven": "DoNotSchedule",
             "nodeSelector": {"pool": "storage"},
@@ -48,6 +70,10 @@ VALID_VALUES: dict[str, dict[str, Any]] = {
 INVALID_VALUES: list[tuple[dict[str, Any], str]] = [
     ({"replica": 5}, "replica"),
     ({"replicas": 0}, "replicas"),
+    ({"podLabels": {"app": "other"}}, "podLabels"),
+    ({"external": {"pods": [{"host": "a"}]}}, "each of the 3 replicas needs one"),
+    ({"external": {"pods": [{"host": "a"}] * 3}}, "external.sourceRanges must list"),
+    ({"external": {"serviceType": "NodePort", "pods": [{"host": "a"}] * 3}}, "needs firstNodePort"),
     ({"backup": {"destination": "/backups"}}, "backup.claimName must name"),
     ({"backup": {"destination": "/data/backups", "claimName": "backups"}}, "destination"),
 ]
@@ -64,7 +90,7 @@ def check(image: Image, network: Network, work: Path) -> None:
         namespace.helm("install", name, CHART, values=values)
 
         # The controller has created the pod, so the namespace's standard has admitted it.
-        pod = next(iter(eventually(f"a pod of {name} exists", namespace.pods, interval_s=0.5).values()))
+        pod = eventually(f"a pod of {name} exists", functools.partial(find_first_node, namespace), interval_s=0.5)
         pod["spec"]["containers"][0]["args"].append("--check-config")
         workers.create_container(pod).run_to_completion()
         passed(f"the API server and the node accept the values `{name}`")
@@ -76,6 +102,10 @@ def check(image: Image, network: Network, work: Path) -> None:
         with failing(cause):
             namespace.helm("install", "invalid", CHART, values=values)
     passed("the standard `restricted` is enforced, and invalid values are rejected")
+
+
+def find_first_node(namespace: Namespace) -> Any:
+    return next((pod for name, pod in namespace.pods().items() if name.endswith("-0")), None)
 
 
 def create_references(namespace: Namespace, release: str, certificates: Path) -> None:

@@ -21,6 +21,7 @@ from namespaces import ROUTER_IP
 from testkit import TIMEOUT_SCALE, http_request, print_logs
 
 from .clients import S3_HOST
+from .commands import CommandError
 from .control_plane import ZONE_LABEL, ControlPlane
 from .network import Address, Network
 from .runtime import Container, Image, Mount
@@ -28,6 +29,8 @@ from .runtime import Container, Image, Mount
 DOMAIN = "svc.cluster.local"
 # The period of the chart's readiness probe.
 SYNC_INTERVAL_S = 2
+# OpenShift assigns such IDs to a pod that names none.
+ASSIGNED_IDS = {"runAsUser": 1_000_650_000, "runAsGroup": 0, "fsGroup": 1_000_650_000}
 # On a slow host, the default would cause constant elections.
 SLOW_HOST_SETTINGS = {"DIWAN__RAFT__ELECTION_TIMEOUT_MS": str(int(1000 * TIMEOUT_SCALE))} if TIMEOUT_SCALE > 1 else {}
 
@@ -53,6 +56,8 @@ class Workers:
         self._thread = threading.Thread(target=self._run)
         # The pods with these names are killed, and are restarted when they leave the set.
         self.failed_pods: set[str] = set()
+        # The output of the pods that have run one command, by their names.
+        self.outputs: dict[str, str] = {}
 
     def __enter__(self) -> "Workers":
         self._thread.start()
@@ -100,12 +105,22 @@ class Workers:
             self._report(path, pod, container, is_ready=self._failed_probes[container] < threshold)
         elif "nodeName" in pod["spec"] and pod["spec"]["restartPolicy"] == "Never":
             if pod["status"]["phase"] == "Pending":
-                self.create_container(pod).run_to_completion()
-                self._api.request("PATCH", f"{path}/status", {"status": {"phase": "Succeeded"}})
+                self._api.request("PATCH", f"{path}/status", {"status": {"phase": self._run_to_completion(pod)}})
         elif "nodeName" in pod["spec"]:
             container = self.create_container(pod).start()
             self._running[metadata["uid"]] = self._newest[metadata["namespace"], metadata["name"]] = container
             self._report(path, pod, container, is_ready=False)
+
+    def _run_to_completion(self, pod: Any) -> str:
+        """Returns the pod's final phase."""
+        name = pod["metadata"]["name"]
+        try:
+            self.outputs[name] = self.create_container(pod).run_to_completion()
+        except CommandError as error:
+            self.outputs[name] = str(error)
+            print(f"the pod {name} has failed: {str(error)[-300:].strip()}")
+            return "Failed"
+        return "Succeeded"
 
     def _terminate(self, container: Container) -> None:
         # A second signal would end the node immediately.
@@ -133,12 +148,12 @@ class Workers:
     def create_container(self, pod: Any) -> Container:
         metadata = pod["metadata"]
         (spec,) = pod["spec"]["containers"]
-        identity = pod["spec"]["securityContext"]
+        identity = ASSIGNED_IDS | pod["spec"]["securityContext"]
         environment = self._environment(metadata, spec)
 
-        volumes = {volume["name"]: volume for volume in pod["spec"]["volumes"]}
+        volumes = {volume["name"]: volume for volume in pod["spec"].get("volumes", [])}
         mounts = []
-        for mount in spec["volumeMounts"]:
+        for mount in spec.get("volumeMounts", []):
             source = self._volume(metadata["namespace"], volumes[mount["name"]], identity["fsGroup"])
             mounts.append(Mount(source, mount["mountPath"], mount.get("readOnly", False)))
 

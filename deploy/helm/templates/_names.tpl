@@ -7,7 +7,26 @@
 {{- $name -}}
 {{- end -}}
 
-{{/* The default ports of the roles. A name has at most 15 characters. */}}
+{{/* The labels of an object. The selectors have only `app`, because they can never change. */}}
+{{- define "diwan.labels" -}}
+app: {{ include "diwan.name" . }}
+{{- with .Values.labels }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{/* The labels of a pod. It takes `root` and `app`. Only the nodes' pods may match the selectors. */}}
+{{- define "diwan.podLabels" -}}
+app: {{ .app }}
+{{- with merge dict (.root.Values.podLabels | default dict) (.root.Values.labels | default dict) }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{/*
+The default ports of the roles. A name has at most 15 characters. Add new ports at the end, because
+a port's position determines its node port.
+*/}}
 {{- define "diwan.clientPorts" -}}
 ports:
   - { name: registry, port: 9600, isForDiscovery: true }

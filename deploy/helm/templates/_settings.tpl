@@ -19,6 +19,10 @@
 {{- $_ := set .Values.settings.security "tls_only_except" (uniq $exceptions) -}}
 {{- end -}}
 
+{{- if (.Values.storage.queue).size -}}
+{{- $_ := set $derived "storage" (dict "mq_directory" "/queue") -}}
+{{- end -}}
+
 {{- with .Values.backup -}}
 {{- if and (hasPrefix "/" .destination) (not .claimName) -}}
 {{- fail "backup.destination is a directory, so backup.claimName must name the claim for /backups" -}}
@@ -29,6 +33,48 @@
 {{- end -}}
 
 {{- include "diwan.toml" (dict "prefix" "" "table" (mergeOverwrite $derived .Values.settings)) | trim -}}
+{{- end -}}
+
+{{/*
+The addresses of each pod outside Kubernetes, as the JSON object {"pods": [...]}. An element has the
+pod's `name`, its `host` and `annotations`, and its `ports`. The list is empty without external.pods.
+*/}}
+{{- define "diwan.externalPods" -}}
+{{- $pods := list -}}
+{{- $entries := (.Values.external).pods | default list -}}
+{{- if and $entries (lt (len $entries) (int .Values.replicas)) -}}
+{{- fail (printf "external.pods has %d entries, but each of the %d replicas needs one" (len $entries) (int .Values.replicas)) -}}
+{{- end -}}
+
+{{- range $ordinal, $entry := $entries -}}
+{{- if ne (hasKey $entry "firstNodePort") (eq (toString $.Values.external.serviceType) "NodePort") -}}
+{{- fail "external.pods needs firstNodePort if external.serviceType is NodePort, and only then" -}}
+{{- end -}}
+
+{{- $ports := (include "diwan.clientPorts" $ | fromYaml).ports -}}
+{{- if $entry.firstNodePort -}}
+{{- range $index, $port := $ports -}}
+{{- /* Nacos' clients add 1000 to the HTTP port, which precedes the gRPC port in the list. */ -}}
+{{- $_ := set $port "nodePort" (add $entry.firstNodePort $index (ternary 999 0 (eq $port.name "nacos-grpc"))) -}}
+{{- end -}}
+{{- end -}}
+
+{{- if lt $ordinal (int $.Values.replicas) -}}
+{{- $pods = append $pods (merge (dict "name" (printf "%s-%d" (include "diwan.name" $) $ordinal) "ports" $ports) $entry) -}}
+{{- end -}}
+{{- end -}}
+{{- toJson (dict "pods" $pods) -}}
+{{- end -}}
+
+{{/* The settings that send the clients of one external pod to its address. */}}
+{{- define "diwan.externalSettings" -}}
+{{- $mappings := list -}}
+{{- range .ports -}}
+{{- if .nodePort -}}
+{{- $mappings = append $mappings (printf "%d:%d" (int .nodePort) (int .port)) -}}
+{{- end -}}
+{{- end -}}
+{{- include "diwan.toml" (dict "prefix" "" "table" (dict "advertise" .host "published_ports" $mappings)) | trim -}}
 {{- end -}}
 
 {{/* Writes a table with dotted keys. toToml would turn a values file's integers into floats. */}}

@@ -4,7 +4,13 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-settings
-  labels: { app: {{ $name }} }
+  labels:
+    {{- include "diwan.labels" . | nindent 4 }}
 data:
   diwan.toml: |
     {{- include "diwan.settings" . | nindent 4 }}
+  {{- range (include "diwan.externalPods" . | fromJson).pods }}
+  {{ .name }}.toml: |
+    {{- include "diwan.externalSettings" . | nindent 4 }}
+    {{- include "diwan.settings" $ | nindent 4 }}
+  {{- end }}

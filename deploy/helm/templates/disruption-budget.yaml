@@ -3,7 +3,8 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  labels: { app: {{ $name }} }
+  labels:
+    {{- include "diwan.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
   selector:

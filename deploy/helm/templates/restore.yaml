@@ -6,18 +6,21 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: {{ $claim }}
-  labels: { app: {{ $name }} }
+  labels:
+    {{- include "diwan.labels" . | nindent 4 }}
   annotations:
     # The StatefulSet uses this claim after the restore.
     helm.sh/resource-policy: keep
 spec:
-  {{- include "diwan.claim" . | trim | nindent 2 }}
+  {{- include "diwan.claim" .Values.storage | trim | nindent 2 }}
 {{- end }}
 ---
 apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-restore
+  labels:
+    {{- include "diwan.podLabels" (dict "root" . "app" (print $name "-restore")) | nindent 4 }}
 spec:
   restartPolicy: Never
   {{- include "diwan.podFields" . | trim | nindent 2 }}

@@ -4,7 +4,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-nodes
-  labels: { app: {{ $name }} }
+  labels:
+    {{- include "diwan.labels" . | nindent 4 }}
 spec:
   # Nodes must resolve each other's names before they can become ready.
   clusterIP: None
@@ -18,7 +19,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: { app: {{ $name }} }
+  labels:
+    {{- include "diwan.labels" . | nindent 4 }}
 spec:
   selector: { app: {{ $name }} }
   ports:
@@ -30,10 +32,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-discovery
-  labels: { app: {{ $name }} }
+  labels:
+    {{- include "diwan.labels" . | nindent 4 }}
 spec:
+  {{- if (.Values.discovery).includeUnreadyPods }}
   # Without a majority no pod is ready, but the remaining ones still serve discovery.
   publishNotReadyAddresses: true
+  {{- end }}
   selector: { app: {{ $name }} }
   ports:
     {{- range $ports }}
@@ -47,7 +52,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-console
-  labels: { app: {{ $name }} }
+  labels:
+    {{- include "diwan.labels" . | nindent 4 }}
   {{- with .Values.console.serviceAnnotations }}
   annotations:
     {{- toYaml . | nindent 4 }}

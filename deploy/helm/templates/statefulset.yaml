@@ -1,9 +1,11 @@
 {{- $name := include "diwan.name" . -}}
+{{- $externalPods := (.Values.external).pods -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: { app: {{ $name }} }
+  labels:
+    {{- include "diwan.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ ternary .Values.replicas 0 (empty .Values.restoreFrom) }}
@@ -15,12 +17,18 @@ spec:
     matchLabels: { app: {{ $name }} }
   template:
     metadata:
-      labels: { app: {{ $name }} }
+      labels:
+        {{- include "diwan.podLabels" (dict "root" . "app" $name) | nindent 8 }}
       annotations:
         {{- $scraping := dict "prometheus.io/scrape" "true" "prometheus.io/port" "8791" }}
         {{- toYaml (mergeOverwrite $scraping .Values.podAnnotations) | nindent 8 }}
         # A node reads its settings only at its start, so a change must replace the pods.
-        checksum/settings: {{ include "diwan.settings" . | sha256sum | quote }}
+        {{- $settings := include "diwan.settings" . }}
+        {{- if not (.Values.settings.engine).url }}
+        {{- /* The members of Raft groups ignore `peers`, so a change of `replicas` restarts none. */}}
+        {{- $settings = regexReplaceAll "(?m)^peers = .*$" $settings "" }}
+        {{- end }}
+        checksum/settings: {{ print $settings (ternary "" (toJson $externalPods) (empty $externalPods)) | sha256sum | quote }}
     spec:
       terminationGracePeriodSeconds: 30
       {{- include "diwan.podFields" . | trim | nindent 6 }}
@@ -44,7 +52,7 @@ spec:
         - name: diwan
           {{- include "diwan.containerFields" . | trim | nindent 10 }}
           # Members cannot be renamed, so they keep their short names. Clients get the full ones.
-          args: ["server", "--config", "/etc/diwan/diwan.toml", "--data", "/data/node", "--node", "$(POD).{{ $name }}-nodes:8701"]
+          args: ["server", "--config", "/etc/diwan/{{ ternary "diwan" "$(POD)" (empty $externalPods) }}.toml", "--data", "/data/node", "--node", "$(POD).{{ $name }}-nodes:8701"]
           env:
             - name: POD
               valueFrom:
@@ -52,8 +60,10 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: { fieldPath: metadata.namespace }
+            {{- if not $externalPods }}
             - name: DIWAN__ADVERTISE
               value: $(POD).{{ $name }}-nodes.$(NAMESPACE).svc.{{ .Values.clusterDomain }}
+            {{- end }}
             # Kubernetes 1.35 and later copy this label from the host. It is empty before that.
             - name: DIWAN__ZONE
               valueFrom:
@@ -88,6 +98,9 @@ spec:
             periodSeconds: 2
           volumeMounts:
             - { name: data, mountPath: /data }
+            {{- if (.Values.storage.queue).size }}
+            - { name: queue, mountPath: /queue }
+            {{- end }}
             - { name: configuration, mountPath: /etc/diwan, readOnly: true }
             - { name: token, mountPath: /token, readOnly: true }
             {{- if .Values.console.tlsSecret }}
@@ -97,8 +110,7 @@ spec:
       volumes:
         - name: configuration
           configMap: { name: {{ $name }}-settings }
-        - name: token
-          secret: { secretName: {{ .Values.secrets.clusterToken | default (print $name "-token") | quote }}, defaultMode: 0440 }
+        {{- include "diwan.tokenVolume" . | nindent 8 }}
         {{- with .Values.console.tlsSecret }}
         - name: console
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
@@ -108,4 +120,10 @@ spec:
     - metadata:
         name: data
       spec:
-        {{- include "diwan.claim" . | trim | nindent 8 }}
+        {{- include "diwan.claim" .Values.storage | trim | nindent 8 }}
+    {{- if (.Values.storage.queue).size }}
+    - metadata:
+        name: queue
+      spec:
+        {{- include "diwan.claim" .Values.storage.queue | trim | nindent 8 }}
+    {{- end }}
