@@ -19,8 +19,9 @@ public final class Main {
       case "bench" -> Bench.run(options);
       case "dubbo" -> DubboCheck.run(options);
       case "migrate" -> MigrateCheck.run(options);
+      case "starts" -> Starts.run(options);
       default -> {
-        System.err.println("check|apollo|sofa|dubbo|migrate|bench --server HOST:8848 ...");
+        System.err.println("check|apollo|sofa|dubbo|migrate|starts|bench --server HOST:8848 ...");
         yield false;
       }
     };
