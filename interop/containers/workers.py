@@ -29,8 +29,8 @@ from .runtime import Container, Image, Mount
 DOMAIN = "svc.cluster.local"
 # The period of the chart's readiness probe.
 SYNC_INTERVAL_S = 2
-# OpenShift assigns such IDs to a pod that names none.
-ASSIGNED_IDS = {"runAsUser": 1_000_650_000, "runAsGroup": 0, "fsGroup": 1_000_650_000}
+# OpenShift assigns such IDs to a pod that names none. Its group is 0, but these containers have no supplementary groups.
+ASSIGNED_IDS = dict.fromkeys(["runAsUser", "runAsGroup", "fsGroup"], 1_000_650_000)
 # On a slow host, the default would cause constant elections.
 SLOW_HOST_SETTINGS = {"DIWAN__RAFT__ELECTION_TIMEOUT_MS": str(int(1000 * TIMEOUT_SCALE))} if TIMEOUT_SCALE > 1 else {}
 

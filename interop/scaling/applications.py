@@ -6,6 +6,7 @@ import subprocess
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from namespaces import ROUTER_IP
 from testkit import Server
@@ -25,7 +26,7 @@ class Applications:
         launcher = Path(__file__).parents[1] / "nacos/nacos"
         command = [launcher, "starts", "--server", f"{ROUTER_IP}:8848", "--user", USER, "--password", PASSWORD, "--name", NAME]
         environment = os.environ | {"CLIENT_VERSION": client_version, "JAVA_OPTIONS": os.environ.get("QUICK_JVM", ""), "TMPDIR": str(work)}
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         self._process = Server("the applications", command, log_path=work / "applications.log", env=environment, **pipes).spawn().process
 
     def start_one(self) -> str:
