@@ -73,7 +73,7 @@ def check(image: Image, network: Network, work: Path) -> None:
             "backup": {"destination": f"s3://diwan/backups?{query}", "intervalMinutes": 1, "credentialsSecret": "s3"},
             "secrets": {"mounted": ["authority"]},
             "env": [{"name": "SSL_CERT_FILE", "value": "/secrets/authority/ca.pem"}],
-            "settings": {"quota": {"open": True}, "cluster": {"leader_zone": "b"}, "limits": {"cache_bytes_max": 16_777_216}},
+            "settings": {"quota": {"open": True}, "cluster": {"leader_zone": "b", "auto_join": True}, "limits": {"cache_bytes_max": 16_777_216}},
             "storage": {"queue": {"size": "20Gi"}},
             "securityContext": {"platformAssignsIds": True},
             "networkPolicy": {"enabled": True},
@@ -199,15 +199,13 @@ def check_restore(release: Release, objects: Mapping[str, bytes], query: str) ->
     release.change(restoreFrom="")
     for condition in ["create", "condition=Ready"]:
         namespace.kubectl("wait", "pod/diwan-0", "--for", condition, f"--timeout={TIMEOUT_S}s")
-    for pod in PODS[1:]:
-        release.node().diwan("cluster", "add", f"{pod}.diwan-nodes:8701")
     expect("the number of members", len(release.wait_until_healthy()["nodes"]), len(PODS))
     expect("the shop's configuration", "discount-percent" in release.node(PODS[-1]).diwan("config", "get", "order.yaml"), True)
-    passed("a backup is restored into new volumes")
+    passed("a backup is restored into new volumes, and the other pods join without a command")
 
 
 def check_scaling(release: Release) -> None:
-    release.change(replicas=4, settings={"cluster": {"auto_join": True}})
+    release.change(replicas=4)
     expect("the number of members", len(release.wait_until_healthy()["nodes"]), 4)
     passed("a new pod joins without a command")
 
