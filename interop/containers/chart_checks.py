@@ -224,7 +224,8 @@ def check_scaling(release: Release) -> None:
 def check_external_addresses(release: Release) -> None:
     """The Services' own names stand in for the names of load balancers."""
     hosts = [f"{pod}-external.{NAMESPACE}.{DOMAIN}" for pod in PODS]
-    release.change(external={"pods": [{"host": host} for host in hosts], "sourceRanges": ["10.9.0.0/24"]})
+    # A restored node lists its coordinator only with tx.register.
+    release.change(external={"pods": [{"host": host} for host in hosts], "sourceRanges": ["10.9.0.0/24"]}, settings={"tx": {"register": True}})
     release.wait_until_healthy()
 
     coordinators = [f"{host}:8091" for host in hosts]
