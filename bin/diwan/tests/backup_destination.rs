@@ -187,6 +187,20 @@ fn a_failed_restore_keeps_its_downloads_from_a_store_without_checksums() {
 }
 
 #[test]
+fn the_members_keep_the_audit_log_of_a_node_that_removes_itself() {
+    let root = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(root.path(), 3, |_| node_with_role("config").stable_leader());
+    cluster.iter().for_each(Node::wait_for_groups);
+
+    cluster[2].cli_ok(&["cluster", "remove", &cluster[2].id]);
+    let log = cluster[0].wait_for_json("/audit?object=/cluster/remove", |log| log["total"] == 1);
+    assert_eq!(log["changes"][0]["node"], cluster[2].id);
+
+    cluster[2].kill();
+    assert_eq!(cluster[0].get("/audit?object=/cluster/remove")["total"], 1);
+}
+
+#[test]
 fn a_restored_copy_has_the_audit_log_of_all_members() {
     let scratch = tempfile::tempdir().unwrap();
     let root = scratch.path();

@@ -8,6 +8,7 @@
 //! `kind` of change, and `replication` adds copies of the other nodes' chains.
 
 mod chain_file;
+mod chains;
 mod collector;
 mod kind;
 mod line;

@@ -1,7 +1,6 @@
 //! Searches the chains of the audit log, and verifies them on the way.
 
 use std::collections::{HashSet, VecDeque};
-use std::fs::File;
 use std::path::Path;
 
 use diwan_wire_admin::ListQuery;
@@ -9,7 +8,7 @@ use diwan_wire_admin::node::{AuditEntry, AuditLog};
 
 use super::chain_file::read_lines;
 use super::line::Line;
-use super::store::AuditStore;
+use super::store::{AuditStore, Coverage, OpenChain};
 
 /// This much of a hash identifies a line within its chain.
 const HASH_PREFIX_CHARS: usize = 16;
@@ -24,7 +23,7 @@ impl AuditStore {
     ) -> Vec<AuditLog> {
         let chains = self.open_chains(is_own_only).into_iter();
         chains
-            .map(|(path, files)| search_chain(&path, files, query, is_wanted))
+            .map(|chain| search_chain(chain, query, is_wanted))
             .collect()
     }
 }
@@ -42,12 +41,16 @@ struct DamageCheck {
 }
 
 impl DamageCheck {
-    fn observe(&mut self, line: Option<(Line<'_>, &str)>) {
+    fn observe(&mut self, line: Option<(Line<'_>, &str)>, coverage: Coverage) {
         let key = |hash: &str| u64::from_str_radix(hash.get(..HASH_PREFIX_CHARS)?, 16).ok();
         let is_damage = match line {
             Some((line, _)) => {
                 let is_linked = key(line.previous).is_some_and(|key| self.hashes.contains(&key));
-                !is_linked && !self.hashes.is_empty()
+                match coverage {
+                    Coverage::Whole if self.hashes.is_empty() => !line.previous.is_empty(),
+                    Coverage::Whole | Coverage::Newest => !is_linked && !self.hashes.is_empty(),
+                    Coverage::Fragments => false,
+                }
             }
             None => true,
         };
@@ -84,8 +87,7 @@ impl DamageCheck {
 }
 
 fn search_chain(
-    path: &Path,
-    files: Vec<File>,
+    chain: OpenChain,
     query: &ListQuery,
     is_wanted: &dyn Fn(&AuditEntry) -> bool,
 ) -> AuditLog {
@@ -93,11 +95,11 @@ fn search_chain(
     let mut total = 0;
     let mut damage = DamageCheck::default();
 
-    for text in files.into_iter().flat_map(read_lines) {
+    for text in chain.files.into_iter().flat_map(read_lines) {
         let decoded = Line::decode(&text);
         // The last line may be incomplete.
         if decoded.is_some() || text.ends_with('\n') {
-            damage.observe(decoded);
+            damage.observe(decoded, chain.coverage);
         }
 
         let Some((line, _)) = decoded.filter(|(line, _)| query.matches(line.fields)) else {
@@ -120,6 +122,6 @@ fn search_chain(
         changes: found.into(),
         more: total > query.end(),
         total: Some(total),
-        warnings: Vec::from_iter(damage.warning(path)),
+        warnings: Vec::from_iter(damage.warning(&chain.path)),
     }
 }

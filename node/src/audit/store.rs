@@ -1,25 +1,24 @@
-//! The directory `audit`: this node's chains of lines, and its copies of all other chains.
+//! The audit log of a node: its own chains of lines, and its copies of all other chains.
 //!
 //! All methods block. The directory is first accessed when it is needed.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use diwan_core_cold::ColdSort as _;
 use diwan_storage_backup::AUDIT_DIRECTORY;
 use diwan_wire_admin::node::AuditEntry;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::sync::Notify;
 
-use super::chain_file::{ChainEnd, ChainFile, read_lines, read_lines_after};
+use super::chain_file::{ChainEnd, ChainFile, read_lines_after};
+use super::chains::Chains;
 use super::collector::Collector;
 use super::kind::Kind;
-use super::line::{Line, is_chain_name, strip_braces};
-use super::unchained;
-
-/// The positions of all chains must fit into one value of the node's key-value store.
-const COPIES_MAX: usize = 1_000;
+use super::line::{Line, strip_braces};
 
 /// The sequence number of one line in each chain, by the name of the chain.
 pub(crate) type Positions = BTreeMap<String, u64>;
@@ -33,109 +32,23 @@ pub(crate) struct AuditStore {
     positions: Mutex<Positions>,
     /// The last line of each kind that is known to be on disk.
     synced: Mutex<[u64; Kind::ALL.len()]>,
+    pub(super) has_written: Notify,
 }
 
-struct Chains {
-    own: [ChainFile; Kind::ALL.len()],
-    copies: BTreeMap<String, ChainFile>,
-    copies_directory: PathBuf,
+/// The files of one chain, for a search.
+pub(super) struct OpenChain {
+    /// The path of the current file.
+    pub(super) path: PathBuf,
+    pub(super) files: Vec<File>,
+    pub(super) coverage: Coverage,
 }
 
-impl Chains {
-    fn open(directory: &Path) -> Self {
-        let copies_directory = directory.join("copies");
-        let files = fs::read_dir(&copies_directory)
-            .into_iter()
-            .flatten()
-            .flatten();
-        let names = files.filter_map(|file| {
-            let name = file.file_name().into_string().ok()?;
-            let chain = name.strip_suffix(".jsonl")?.trim_end_matches(".old");
-            is_chain_name(chain).then(|| chain.to_owned())
-        });
-
-        let mut copies = BTreeMap::new();
-        for name in names {
-            copies.insert(name.clone(), ChainFile::open(&copies_directory, &name));
-        }
-        Self {
-            own: Kind::ALL.map(|kind| ChainFile::open(directory, kind.name())),
-            copies,
-            copies_directory,
-        }
-    }
-
-    fn all(&self) -> impl Iterator<Item = &ChainFile> {
-        self.own.iter().chain(self.copies.values())
-    }
-
-    fn ends(&self) -> impl Iterator<Item = &ChainEnd> {
-        self.all().filter_map(|file| file.end.as_ref())
-    }
-
-    /// Appends a line to the copy of its chain, unless it is corrupt or the copy is past it.
-    fn import(&mut self, text: &str) -> io::Result<()> {
-        let Some(end) = Line::decode(text).map(ChainEnd::of) else {
-            return Ok(());
-        };
-        let mut own_ends = self.own.iter().filter_map(|file| file.end.as_ref());
-        if own_ends.any(|own| own.chain == end.chain) {
-            return Ok(());
-        }
-        if self.copies.len() >= COPIES_MAX && !self.copies.contains_key(&end.chain) {
-            return Err(io::Error::other(format!(
-                "there are {COPIES_MAX} chains already"
-            )));
-        }
-
-        let copy = self
-            .copies
-            .entry(end.chain.clone())
-            .or_insert_with_key(|name| ChainFile::open(&self.copies_directory, name));
-        if copy
-            .end
-            .as_ref()
-            .is_none_or(|last| last.sequence < end.sequence)
-        {
-            copy.append(text.trim_end(), end)?;
-        }
-        Ok(())
-    }
-
-    /// Imports `lines`, and then deletes the files that they came from.
-    fn adopt(&mut self, lines: impl Iterator<Item = String>, paths: &[PathBuf]) -> io::Result<()> {
-        for line in lines {
-            self.import(&line)?;
-        }
-        for file in self.copies.values().filter_map(ChainFile::current_file) {
-            file.sync_data()?;
-        }
-        paths
-            .iter()
-            .filter(|path| path.exists())
-            .try_for_each(fs::remove_file)
-    }
-
-    /// Adopts the log of an earlier release, and the lines that a restore has left.
-    fn adopt_leftovers(&mut self, data: &Path, node: &str) -> io::Result<()> {
-        let changes = &self.own[Kind::Admin as usize];
-        let files = changes.open_files();
-        if changes.end.is_none() && files.iter().any(unchained::is_unchained) {
-            let paths = changes.paths.clone();
-            self.adopt(unchained::chain_lines(files, node), &paths)?;
-        }
-
-        let restored = fs::read_dir(data.join(AUDIT_DIRECTORY))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let mut paths = Vec::from_iter(restored.map(|file| file.path()));
-        paths.cold_sort();
-        for path in paths {
-            self.adopt(read_lines(File::open(&path)?), &[path])?;
-        }
-        Ok(())
-    }
+/// The part of a chain that some files must have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Coverage {
+    Whole,
+    Newest,
+    Fragments,
 }
 
 impl AuditStore {
@@ -147,6 +60,7 @@ impl AuditStore {
             chains: Mutex::default(),
             positions: Mutex::default(),
             synced: Mutex::default(),
+            has_written: Notify::new(),
         }
     }
 
@@ -191,7 +105,7 @@ impl AuditStore {
             // Group commit: one sync also covers the lines that other threads have appended
             // meanwhile.
             let (file, last_sequence) = {
-                let own = &self.chains().own[kind as usize];
+                let own = &self.chains().own[kind as usize].file;
                 (
                     own.current_file(),
                     own.end.as_ref().map_or(0, |end| end.sequence),
@@ -206,7 +120,7 @@ impl AuditStore {
     fn append(&self, kind: Kind, json: &str, time_us: u64) -> io::Result<u64> {
         let mut chains = self.chains();
         let own = &mut chains.own[kind as usize];
-        let last = own.end.clone().unwrap_or_else(|| ChainEnd {
+        let last = own.file.end.clone().unwrap_or_else(|| ChainEnd {
             chain: format!("{}-{:016x}", kind.name(), diwan_core_random::random()),
             ..ChainEnd::default()
         });
@@ -227,8 +141,11 @@ impl AuditStore {
         if let Some(collector) = &self.collector {
             collector.send(text.clone());
         }
-        own.append(&text, end.ok_or(io::ErrorKind::InvalidData)?)?;
+        own.first_new_sequence.get_or_insert(sequence);
+        own.file
+            .append(&text, end.ok_or(io::ErrorKind::InvalidData)?)?;
         self.positions.lock().insert(last.chain, sequence);
+        self.has_written.notify_one();
         Ok(sequence)
     }
 
@@ -243,6 +160,21 @@ impl AuditStore {
     /// Returns the ends of all chains. It does not block, and is empty before the first access.
     pub(crate) fn last_positions(&self) -> Positions {
         self.positions.lock().clone()
+    }
+
+    /// Like [`Self::last_positions`], but also requests the lines that this node may have lost.
+    pub(super) fn recovery_positions(&self) -> Positions {
+        let chains = self.chains();
+        let mut positions = self.last_positions();
+        for own in &chains.own {
+            positions.extend(
+                own.file
+                    .end
+                    .as_ref()
+                    .map(|end| (end.chain.clone(), own.recovery_position())),
+            );
+        }
+        positions
     }
 
     /// Returns whether [`Self::read_after`] would find lines. It does not block.
@@ -303,22 +235,45 @@ impl AuditStore {
             .collect()
     }
 
-    /// Returns the path of the current file and the open files of each chain.
-    pub(super) fn open_chains(&self, is_own_only: bool) -> Vec<(PathBuf, Vec<File>)> {
-        let chains = self.chains();
-        let count = if is_own_only {
-            chains.own.len()
-        } else {
-            usize::MAX
+    /// Opens all chains, or only those that were written under this node's name.
+    pub(super) fn open_chains(&self, is_own_only: bool) -> Vec<OpenChain> {
+        let open = |chain: &ChainFile, coverage| OpenChain {
+            path: chain.paths[1].clone(),
+            files: chain.open_files(),
+            coverage,
         };
-        let files = chains.all().take(count);
-        files
-            .map(|file| (file.paths[1].clone(), file.open_files()))
-            .collect()
+
+        let chains = self.chains();
+        let mut opened = Vec::new();
+        for own in &chains.own {
+            let is_rotated = own.file.paths[0].exists();
+            opened.push(open(
+                &own.file,
+                if is_rotated {
+                    Coverage::Newest
+                } else {
+                    Coverage::Whole
+                },
+            ));
+            opened.push(open(&own.recovered, Coverage::Fragments));
+        }
+        for copy in chains.copies.values() {
+            if !is_own_only || copy.end.as_ref().is_some_and(|end| end.node == self.node) {
+                opened.push(open(copy, Coverage::Newest));
+            }
+        }
+        opened
     }
 
     pub(crate) fn has_lines_of(&self, node: &str) -> bool {
         self.chains().ends().any(|end| end.node == node)
+    }
+
+    /// Waits until standard output has accepted all lines.
+    pub(super) fn drain_collector(&self, timeout: Duration) {
+        if let Some(collector) = &self.collector {
+            collector.drain(timeout);
+        }
     }
 
     /// Returns the number of lines that standard output was too slow for.
@@ -328,8 +283,8 @@ impl AuditStore {
 
     #[cfg(test)]
     pub(super) fn set_file_bytes_max(&self, bytes: u64) {
-        for file in &mut self.chains().own {
-            file.file_bytes_max = bytes;
+        for own in &mut self.chains().own {
+            own.file.file_bytes_max = bytes;
         }
     }
 }

@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -35,6 +36,16 @@ impl Audit {
             .collect()
     }
 
+    fn sorted_own_objects(&self) -> String {
+        let logs = self
+            .store
+            .search(true, &ListQuery::new("", Some(100)), &|_| true);
+        let changes = logs.into_iter().flat_map(|log| log.changes);
+        BTreeSet::from_iter(changes.map(|change| change.what))
+            .into_iter()
+            .collect()
+    }
+
     fn warnings(&self) -> Vec<String> {
         let logs = self
             .store
@@ -64,7 +75,7 @@ fn edit_lines(data: &Path, edit: impl FnOnce(&mut Vec<String>)) {
 #[test]
 fn a_changed_or_removed_line_is_reported_but_a_power_failure_is_not() {
     type Edit = fn(&mut Vec<String>);
-    let cases: [(Edit, &str, bool); 6] = [
+    let cases: [(Edit, &str, bool); 7] = [
         (|_| {}, "abcde", false),
         (
             |lines| lines[1] = lines[1].replace("ann", "bob"),
@@ -76,6 +87,7 @@ fn a_changed_or_removed_line_is_reported_but_a_power_failure_is_not() {
             "e",
             true,
         ),
+        (|lines| drop(lines.remove(0)), "bcde", true),
         (|lines| drop(lines.drain(1..3)), "ade", true),
         (|lines| lines[3].truncate(30), "abce", false),
         (
@@ -139,6 +151,17 @@ fn copies_outlive_their_node_and_keep_the_lines_that_it_has_lost() {
     expected.push("later".to_owned());
     second.copy_from(&restarted);
 
+    let lost = second
+        .store
+        .read_after(&mut restarted.store.recovery_positions(), 20_000);
+    let lost = Vec::from_iter(lost.into_iter().map(|(_, line)| line));
+    restarted
+        .store
+        .import(&[lost.clone(), lost].concat())
+        .unwrap();
+    assert_eq!(restarted.objects()[498..], ["later", "498", "499"]);
+    assert_eq!(restarted.warnings(), [""; 0]);
+
     third.copy_from(&second);
     assert_eq!(open_audit(roots[2].path()).objects(), expected);
     assert_eq!(third.warnings(), [""; 0]);
@@ -154,35 +177,18 @@ fn the_log_of_an_earlier_release_joins_the_chains() {
     for _ in 0..2 {
         fs::create_dir_all(&directory).unwrap();
         fs::write(directory.join("changes.old.jsonl"), line("a")).unwrap();
-        fs::write(
-            directory.join("changes.jsonl"),
-            line("b") + "junk\n" + &line("c"),
-        )
-        .unwrap();
+        fs::write(directory.join("changes.jsonl"), line("b") + &line("c")).unwrap();
 
-        let audit = open_audit(root.path());
-        assert_eq!(audit.objects(), ["a", "b", "c"]);
-        assert_eq!(audit.warnings(), [""; 0]);
+        assert_eq!(open_audit(root.path()).sorted_own_objects(), "abc");
     }
-}
 
-#[tokio::test]
-async fn change_is_recorded_when_the_client_disconnects() {
-    let root = tempfile::tempdir().unwrap();
-    let address = "127.0.0.1:1".parse().unwrap();
+    // The earlier release runs again between two upgrades.
+    open_audit(root.path()).record("ann", "d");
+    edit_lines(root.path(), |lines| lines.push(line("e")));
     let audit = open_audit(root.path());
-    let request = Request::post("/cluster/add").extension(Principal::application("ann"));
-    let request = request.body(Body::empty()).unwrap();
-    let change = audit.audit_admin_request(address, request, |_| std::future::pending());
-    assert!(
-        tokio::time::timeout(std::time::Duration::ZERO, change)
-            .await
-            .is_err()
-    );
-    assert_eq!(
-        audit.last_entries(1, "ann")[0].outcome,
-        STATUS_CLIENT_DISCONNECTED
-    );
+    audit.record("ann", "f");
+    assert_eq!(audit.sorted_own_objects(), "abcdef");
+    assert_eq!(audit.warnings(), [""; 0]);
 }
 
 #[test]

@@ -1,7 +1,10 @@
-//! Converts the audit log of release 0.3.0 and earlier, whose lines have no hashes.
+//! Converts the lines of release 0.3.0 and earlier, which have no hashes. After a rollback of an
+//! upgrade, a file has both kinds of lines.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufWriter, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 
 use diwan_wire_admin::node::AuditEntry;
 use jiff::Timestamp;
@@ -10,22 +13,22 @@ use ring::digest::{SHA256, digest};
 use super::chain_file::{ChainEnd, read_lines};
 use super::line::{Line, strip_braces};
 
-const LINE_START: &[u8; 8] = br#"{"time":"#;
-
-/// A file whose hashes are all wrong is not converted, because that would hide its damage.
-pub(super) fn is_unchained(file: &File) -> bool {
-    let mut start = [0; LINE_START.len()];
-    file.read_exact_at(&mut start, 0).is_ok() && start == *LINE_START
+/// A line with a wrong hash is not converted, because that would hide its damage.
+fn is_unchained(line: &str) -> bool {
+    line.starts_with(r#"{"time":"#)
 }
 
-/// Returns the entries in `files` as one chain. The same files always give the same lines, so an
-/// interrupted conversion can be repeated.
-pub(super) fn chain_lines(files: Vec<File>, node: &str) -> impl Iterator<Item = String> {
+pub(super) fn has_unchained_lines(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| read_lines(file).any(|line| is_unchained(&line)))
+}
+
+/// Returns the unchained lines of a file as one chain. The same file always gives the same lines,
+/// so an interrupted conversion can be repeated.
+pub(super) fn chain_lines(file: File, node: &str) -> impl Iterator<Item = String> {
     let mut last: Option<ChainEnd> = None;
 
-    files
-        .into_iter()
-        .flat_map(read_lines)
+    read_lines(file)
+        .filter(|line| is_unchained(line))
         .filter_map(move |json| {
             let entry: AuditEntry = serde_json::from_str(&json).ok()?;
             let time_us = entry.time.parse().map_or(0, Timestamp::as_microsecond);
@@ -48,4 +51,26 @@ pub(super) fn chain_lines(files: Vec<File>, node: &str) -> impl Iterator<Item = 
             *previous = ChainEnd::of(Line::decode(&text)?);
             Some(text)
         })
+}
+
+pub(super) fn remove_unchained_lines(path: &Path) -> io::Result<()> {
+    let mut rest = read_lines(File::open(path)?)
+        .filter(|line| !is_unchained(line))
+        .peekable();
+    if rest.peek().is_none() {
+        return fs::remove_file(path);
+    }
+
+    let draft_path = path.with_extension("part");
+    let mut options = OpenOptions::new();
+    let draft = options
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&draft_path)?;
+    let mut out = BufWriter::new(&draft);
+    rest.try_for_each(|line| out.write_all(line.as_bytes()))?;
+    out.flush()?;
+    diwan_core_directories::replace_durably(&draft, &draft_path, path)
 }

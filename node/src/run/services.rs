@@ -155,12 +155,7 @@ pub(super) async fn start_services(
         "started"
     );
 
-    let audit_copier = AuditCopier {
-        store: local.audit.store.clone(),
-        node: node.clone(),
-        monitor: monitor.clone(),
-    };
-    audit_copier.clone().start();
+    let audit_copier = AuditCopier::start(local.audit.store.clone(), node.clone(), monitor.clone());
 
     let backups = backup_sources(settings, &local, node);
     let scheduled_backups = ScheduledBackups::start(

@@ -25,6 +25,7 @@ pub(super) async fn stop_node(admin: &Admin, stop_within: Duration, signals: &mu
     for running in admin.roles.iter().filter_map(|role| role.running.get()) {
         running.stop().await;
     }
+    admin.audit_copier.flush(stop_within / 2).await;
     if let Some(logs) = admin.logs.clone() {
         logs.stop(stop_within / 2).await;
     }
