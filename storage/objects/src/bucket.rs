@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::client::configure_client;
 use crate::location::Location;
-use crate::stream::{ChunkCache, Download, Upload};
+use crate::stream::{ChunkCache, Download, PART_BYTES, Upload};
 use crate::transport::{HttpTransport, RetryObserver};
 
 /// Maximum number of concurrent operations. Further ones fail immediately, so that a store that
@@ -52,6 +52,9 @@ struct BucketState {
     cache: Option<Arc<dyn ChunkCache>>,
     runtime: Handle,
     in_flight: Semaphore,
+    /// One permit for each byte that downloads may request concurrently. On a slow link, more bytes
+    /// would make all requests time out together.
+    download_bytes: Semaphore,
     /// Dropping this sender stops the runtime's thread.
     _stop: oneshot::Sender<()>,
 }
@@ -100,6 +103,7 @@ impl Bucket {
             cache: options.cache,
             runtime: handle,
             in_flight: Semaphore::new(IN_FLIGHT_MAX),
+            download_bytes: Semaphore::new(PART_BYTES),
             _stop: stop_sender,
         })))
     }
@@ -189,6 +193,18 @@ impl Bucket {
             name,
             self.store().get_range(&self.object_path(name)?, range),
         )
+    }
+
+    /// Reads at most one part of a download, once the other downloads leave capacity for it.
+    pub(crate) fn read_part(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
+        let path = self.object_path(name)?;
+        let length = (range.end - range.start) as u32;
+
+        self.run_blocking(name, async {
+            // The semaphore is never closed.
+            let _permits = self.0.download_bytes.acquire_many(length).await;
+            self.store().get_range(&path, range).await
+        })
     }
 
     /// Like [`Bucket::read`], with a limit on the time of all attempts.

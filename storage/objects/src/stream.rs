@@ -10,7 +10,7 @@ use object_store::{ObjectMeta, ObjectStoreExt as _};
 use crate::bucket::Bucket;
 
 /// Size of a part. S3 requires at least 5 MiB for every part but the last.
-const PART_BYTES: usize = 8 << 20;
+pub(crate) const PART_BYTES: usize = 8 << 20;
 /// The number of parts after which their size doubles. S3 accepts 10,000 parts, so an object can
 /// have up to 2 TB.
 const PARTS_PER_SIZE: usize = 1_000;
@@ -63,7 +63,7 @@ impl Download {
         }
 
         let end = self.size.min(self.next_offset + PART_BYTES as u64);
-        let chunk = self.bucket.read(&self.name, self.next_offset..end)?;
+        let chunk = self.bucket.read_part(&self.name, self.next_offset..end)?;
         if let Some(cache) = cache {
             cache.put(&key, &chunk);
         }

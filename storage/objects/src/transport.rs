@@ -1,7 +1,6 @@
 //! Connects `object_store` to Diwan's HTTP client, and repeats requests during an outage.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use parking_lot::Mutex;
 
 use crate::proxy::proxy_for;
 
@@ -29,8 +29,6 @@ pub(crate) struct HttpTransport {
     client: Client,
     retry_period: Duration,
     on_retry: Option<RetryObserver>,
-    /// Whether the server has ever responded. Until then, its address may simply be wrong.
-    has_responded: Arc<AtomicBool>,
 }
 
 impl Default for HttpTransport {
@@ -49,18 +47,13 @@ impl HttpTransport {
             }),
             retry_period,
             on_retry,
-            has_responded: Arc::default(),
         }
     }
 }
 
 impl HttpConnector for HttpTransport {
-    /// The library connects once for the store, and once for the issuer of its credentials.
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Self {
-            has_responded: Arc::default(),
-            ..self.clone()
-        }))
+        Ok(HttpClient::new(self.clone()))
     }
 }
 
@@ -83,7 +76,7 @@ impl HttpService for HttpTransport {
                 headers.clone_from(&head.headers);
             }
             let result = client.send(&origin, request, body.clone(), LIMITS).await;
-            let has_responded = self.has_responded.fetch_or(result.is_ok(), Relaxed);
+            let has_responded = note_response(&origin, result.is_ok());
 
             // No request of this client has a condition, so each one can be repeated.
             let retry_reason = match &result {
@@ -112,6 +105,19 @@ impl HttpService for HttpTransport {
             delay = (delay * 2).min(RETRY_DELAY_MAX);
         }
     }
+}
+
+/// Returns whether a server has ever responded to this process. Until then, its address may simply
+/// be wrong.
+fn note_response(origin: &Origin, is_response: bool) -> bool {
+    static RESPONSIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+    let mut responsive = RESPONSIVE.lock();
+    let has_responded = responsive.contains(origin.address());
+    if is_response && !has_responded {
+        responsive.insert(origin.address().to_owned());
+    }
+    has_responded
 }
 
 /// Returns whether Amazon's documentation asks the client to repeat the request.
