@@ -113,7 +113,7 @@ impl Coordinator {
         let mut schedule = record.clone();
         schedule
             .failure
-            .take_if(|_| is_readable && record.failed_attempts == 0);
+            .take_if(|_| is_readable && record.failed_attempts() == 0);
 
         let step = if backups.settings.has_uploads() {
             // The uploader is about to replace a chain of another destination.

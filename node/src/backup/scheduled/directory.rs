@@ -42,7 +42,7 @@ pub enum DirectoryError {
         directories: Vec<String>,
     },
     #[error(
-        "after a takeover or a forced recovery, the cluster has continued in {0}, which has later \
+        "after a takeover or a forced recovery, the cluster has continued in {0}, which has other \
          writes; name that directory. For the old epoch, give a time instead of `latest`"
     )]
     LaterEpoch(String),

@@ -24,8 +24,8 @@ pub(super) struct Record {
     pub(super) attempt: Option<Attempt>,
     /// The last failure since the newest backup.
     pub(super) failure: Option<Failure>,
-    /// The number of failed attempts since the newest backup, each of which may have left a file.
-    pub(super) failed_attempts: u32,
+    /// See [`Record::failed_attempts`]. Release 0.3.0 does not store it.
+    pub(super) failed_attempts: Option<u32>,
     /// Whether such a file may have the sequence number of the newest backup.
     pub(super) may_have_twin: bool,
     /// The reason why the destination cannot be restored until the next backup.
@@ -67,6 +67,13 @@ pub(super) struct Failure {
 }
 
 impl Record {
+    /// Returns the number of failed attempts since the newest backup, each of which may have left a
+    /// file.
+    pub(super) fn failed_attempts(&self) -> u32 {
+        let failures = self.failure.as_ref().map_or(0, |failure| failure.count);
+        self.failed_attempts.unwrap_or(failures)
+    }
+
     pub(super) fn after_start(&self, attempt: Attempt) -> Self {
         Self {
             attempt: Some(attempt),
@@ -88,8 +95,8 @@ impl Record {
             newest: Some(name),
             attempt: None,
             failure: None,
-            failed_attempts: 0,
-            may_have_twin: self.failed_attempts > adopted_files,
+            failed_attempts: None,
+            may_have_twin: self.failed_attempts() > adopted_files,
             defect: None,
             defects: self.defects,
         }
@@ -158,9 +165,10 @@ impl Record {
         Self {
             attempt: None,
             failure: Some(failure),
-            failed_attempts: self
-                .failed_attempts
-                .saturating_add(self.attempt.is_some().into()),
+            failed_attempts: Some(
+                self.failed_attempts()
+                    .saturating_add(self.attempt.is_some().into()),
+            ),
             ..self.clone()
         }
     }

@@ -1,6 +1,6 @@
 //! Selects the files from which a moment is restored or verified.
 
-use std::io::BufReader;
+use std::io::{self, BufReader};
 use std::path::Path;
 
 use diwan_storage_backup::{
@@ -13,9 +13,13 @@ use super::directory::{
 };
 use super::name::{BackupName, UploadName, parse_directory_name};
 use super::prefetch::PrefetchingStore;
+use super::settings::Destination;
 use super::timeline::{Shortfall, Timeline};
 use crate::backup::CHUNK_BYTES;
 use crate::machine_with_files;
+
+/// A site that was cut off can still write for a while after the site that has taken over.
+const OLD_SITE_MS_MAX: u64 = 3_600_000;
 
 /// The files from which a moment is restored.
 pub struct RestorePlan {
@@ -25,8 +29,8 @@ pub struct RestorePlan {
     /// The names of the uploads that continue it, oldest first.
     pub uploads: Vec<String>,
     pub until: Until,
-    /// The directory in which another history of the cluster has later moments, if there is one.
-    pub later_history: Option<String>,
+    /// The reason why another directory may be the right one.
+    pub warning: Option<String>,
 }
 
 impl RestorePlan {
@@ -42,9 +46,9 @@ impl RestorePlan {
 
         let (directory, mut contents) =
             BackupDirectory::at(location, access)?.find_only_cluster()?;
-        let later_history = match chosen_backup {
-            None => directory.find_later_history(&contents, until)?,
-            Some(_) => None,
+        let warning = match (chosen_backup, until) {
+            (None, Until::Latest) => directory.check_later_histories(&contents)?,
+            _ => None,
         };
         directory.drop_unlinked_uploads(&mut contents.uploads);
         let backups = chosen_backup.map_or(contents.backups, |name| vec![name]);
@@ -55,7 +59,7 @@ impl RestorePlan {
                 Ok(uploads) => {
                     return Ok(Self {
                         until,
-                        later_history,
+                        warning,
                         ..directory.plan(backup, uploads)
                     });
                 }
@@ -141,7 +145,7 @@ impl BackupDirectory {
             backup: backup.to_string(),
             uploads: uploads.iter().map(UploadName::to_string).collect(),
             until: Until::Latest,
-            later_history: None,
+            warning: None,
         }
     }
 
@@ -162,45 +166,65 @@ impl BackupDirectory {
         })
     }
 
-    /// Returns a neighbouring directory of the same cluster that has a backup after this one's last
-    /// file. A later epoch is the cluster itself, whereas a fork may be only a clone.
-    fn find_later_history(
-        &self,
-        contents: &Contents,
-        until: Until,
-    ) -> Result<Option<String>, DirectoryError> {
-        let own_name = self.location.name();
-        let (cluster_id, epoch) = parse_directory_name(&own_name);
-        let Some(parent) = self.location.parent().filter(|_| until == Until::Latest) else {
-            return Ok(None);
-        };
-
-        // The credentials may cover only the one directory.
-        let list = |location| {
-            let directory = Self::at(location, self.access.clone());
-            directory
-                .and_then(|directory| directory.store.list_children())
-                .unwrap_or_default()
-        };
-
-        let mut later_fork = None;
-        for name in list(parent.clone()) {
-            let (other_id, other_epoch) = parse_directory_name(&name);
-            if other_id != cluster_id || other_epoch < epoch || name == own_name {
-                continue;
+    /// Looks for neighbouring directories in which the cluster may have continued. Returns a
+    /// warning, or fails if a later epoch has certainly replaced this one.
+    fn check_later_histories(&self, contents: &Contents) -> Result<Option<String>, DirectoryError> {
+        let neighbours = match self.list_neighbours() {
+            Ok(neighbours) => neighbours,
+            // The credentials may cover only the one directory.
+            Err(error) => {
+                return Ok(Some(format!(
+                    "cannot check whether the cluster has continued in another directory: {error}"
+                )));
             }
+        };
 
-            let location = parent.join(&name);
-            if Contents::from_files(&list(location.clone())).last_written_ms() + 1_000
-                > contents.last_written_ms()
-            {
-                if other_epoch > epoch {
-                    return Err(DirectoryError::LaterEpoch(location.to_string()));
-                }
-                later_fork = Some(location.to_string());
+        let (_, own_epoch) = parse_directory_name(&self.location.name());
+        let own_ms = contents.last_written_ms();
+        let mut warning = None;
+        for (location, written_ms) in neighbours {
+            let (_, epoch) = parse_directory_name(&location.name());
+
+            if epoch > own_epoch && written_ms + OLD_SITE_MS_MAX > own_ms {
+                return Err(DirectoryError::LaterEpoch(location.to_string()));
+            } else if epoch > own_epoch {
+                warning = Some(format!(
+                    "{location} is from a takeover or a forced recovery of this cluster. It is the \
+                     right directory, unless that was a rehearsal"
+                ));
+            } else if epoch == own_epoch && written_ms > own_ms {
+                warning = Some(format!(
+                    "{location} has later moments of this cluster. It is the right directory if a \
+                     disk was reverted, and the wrong one if it belongs to a clone"
+                ));
             }
         }
-        Ok(later_fork)
+        Ok(warning)
+    }
+
+    /// Returns the cluster's other directories that have a backup, each with its last write.
+    fn list_neighbours(&self) -> io::Result<Vec<(Destination, u64)>> {
+        let own_name = self.location.name();
+        let Some(parent) = self.location.parent() else {
+            return Ok(Vec::new());
+        };
+
+        let mut neighbours = Vec::new();
+        for name in Self::at(parent.clone(), self.access.clone())?
+            .store
+            .list_children()?
+        {
+            if name != own_name
+                && parse_directory_name(&name).0 == parse_directory_name(&own_name).0
+            {
+                let directory = Self::at(parent.join(&name), self.access.clone())?;
+                let contents = Contents::from_files(&directory.store.list()?);
+                if !contents.backups.is_empty() {
+                    neighbours.push((directory.location, contents.last_written_ms()));
+                }
+            }
+        }
+        Ok(neighbours)
     }
 
     /// `backups` must be sorted from newest to oldest.

@@ -75,7 +75,7 @@ pub(crate) fn describe_status(status: &ClusterStatus) -> String {
             "backups in {directory}, verified up to {}\n",
             format_time(time_ms)
         ),
-        None => format!("backups in {directory}, not verified yet\n"),
+        None => format!("backups in {directory}, with no verified moment\n"),
     };
     let problems = status.backup_problems.iter().flatten();
     text.extend(problems.map(|problem| format!("! {problem}\n")));

@@ -64,11 +64,8 @@ impl<'a> MeteredStore<'a> {
     pub(super) fn start(label: &'static str, plan: &'a RestorePlan) -> Self {
         let backup = plan.directory.describe_file(&plan.backup);
         eprintln!("{label} {backup} and {} uploads", plan.uploads.len());
-        if let Some(directory) = &plan.later_history {
-            eprintln!(
-                "warning: {directory} has later moments of this cluster. It is the right directory \
-                 if a disk was reverted, and the wrong one if it belongs to a clone"
-            );
+        if let Some(warning) = &plan.warning {
+            eprintln!("warning: {warning}");
         }
 
         Self {

@@ -76,7 +76,13 @@ pub(super) async fn maintain_hold(
         let record = records.read_local().unwrap_or_default();
         let chain = records.read_local_chain(&record).unwrap_or_default();
 
-        if !chain.is_behind(&applied, &records.group) {
+        // A node that has just started or is cut off may not have applied the newest entries.
+        let is_current = metrics.groups.iter().all(|group| {
+            let status = &group.status;
+            let uploaded_index = chain.indexes.get(&group.name).copied().unwrap_or(0);
+            status.leader.is_some() && status.applied >= status.last.index.max(uploaded_index)
+        });
+        if is_current && !chain.is_behind(&applied, &records.group) {
             idle_ms = now_ms;
         }
         let uploaded_ms = chain.until_ms.max(idle_ms);

@@ -18,7 +18,7 @@ pub(super) enum Finding {
 
 pub(super) fn inspect_backups(record: &Record, backups: &[BackupName]) -> Finding {
     let newest_sequence = record.newest.map_or(0, |newest| newest.sequence);
-    let has_next = record.attempt.is_some() || record.failed_attempts > 0;
+    let has_next = record.attempt.is_some() || record.failed_attempts() > 0;
     let own_sequence_max = newest_sequence + u64::from(has_next);
 
     let is_foreign = |backup: &&BackupName| {

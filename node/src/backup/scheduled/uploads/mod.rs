@@ -97,3 +97,14 @@ async fn open_logs(
     }
     Some(logs)
 }
+
+/// Returns the present time if the uploads of the newest backup lack no acknowledged write.
+pub(super) async fn complete_moment_ms(backups: &ScheduledBackups) -> Option<u64> {
+    let records = &backups.records;
+    let mark = take_mark(backups).await?;
+    let record = records.read_local()?;
+    let chain = records.read_local_chain(&record)?;
+
+    let is_complete = chain.has_backup(&record) && !chain.is_behind(&mark.indexes, &records.group);
+    is_complete.then_some(mark.started_ms)
+}

@@ -111,6 +111,13 @@ impl Uploader {
         let Some(record) = records.read_local() else {
             return Ok(());
         };
+        // The round that hangs may be from an earlier leadership, or already reported.
+        if self.running.is_none() && worker_status == WorkerStatus::Stalled {
+            let error =
+                io::Error::other("an earlier access to backup.destination is still blocked");
+            self.note_inspection(&record, Some(error.to_string()));
+            return Err(error.into());
+        }
         if self.running.is_some() || worker_status != WorkerStatus::Idle {
             return Ok(());
         }

@@ -16,6 +16,7 @@ use crate::backup::scheduled::record::Record;
 use crate::backup::scheduled::record_store::RecordError;
 use crate::backup::scheduled::restore_plan::RestorePlan;
 use crate::backup::scheduled::timeline::Shortfall;
+use crate::backup::scheduled::uploads::complete_moment_ms;
 use crate::backup::scheduled::worker::{
     Progress, ProgressReader, STALL_TIMEOUT, Worker, WorkerStatus,
 };
@@ -166,8 +167,8 @@ impl Run {
 
     fn verify(&self) -> Result<Verdict, DirectoryError> {
         let backups = &self.backups;
-        let started_ms = backups.sources.clock.now_ms();
-        let is_complete = *backups.uploads.age_s.lock() == Some(0);
+        // The files of an idle cluster also have the state of the later moments.
+        let idle_ms = backups.runtime.block_on(complete_moment_ms(backups));
 
         let directory = backups.open_directory(&self.record.cluster)?;
         let (newest, earlier) = directory.plan_verification(self.record.newest, self.since_ms)?;
@@ -185,14 +186,8 @@ impl Run {
             Some(Ok(_)) | None => None,
         };
 
-        // The files of an idle cluster also have the state of the later moments.
-        let idle_ms = if is_complete {
-            started_ms.saturating_sub(1_000)
-        } else {
-            0
-        };
         Ok(Verdict::Restorable {
-            moment_ms: reached_ms.unwrap_or_default().max(idle_ms),
+            moment_ms: reached_ms.max(idle_ms).unwrap_or_default(),
             earlier_damage,
         })
     }
