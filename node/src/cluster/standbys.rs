@@ -71,6 +71,8 @@ fn describe_problem(
 
     if report.positions.is_empty() {
         Some("runs a release without standbys; upgrade it".to_owned())
+    } else if health.is_fenced_by_token_alone() {
+        Some("has a cluster token that the voters reject; correct it, and keep the data".to_owned())
     } else if health.describe_fence().is_some() {
         Some("has data that the cluster has left behind; remove it, and add it again with an empty data directory".to_owned())
     } else if !missing_logs.is_empty() {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::assessment::Peers;
 use super::report::HealthReport;
 
 /// Returns the logs that a starting node must join before it serves their clients.
@@ -25,13 +26,28 @@ pub(super) fn logs_to_join(
 }
 
 /// Returns whether the entries of `log` list this node as a member.
-pub(super) fn has_joined(own: &HealthReport, log: &str) -> bool {
+pub(super) fn is_member(own: &HealthReport, log: &str) -> bool {
     let log = own.logs.get(log);
     log.is_some_and(|log| log.last_index > 0 && log.members.contains(&own.name))
 }
 
+/// Returns whether this node has applied the entries that the other members report as committed.
+/// A member that has lost its disk is listed from the first entry on, long before it has the data.
+pub(super) fn has_caught_up(own: &HealthReport, peers: &Peers, log: &str) -> bool {
+    let Some(own_log) = own.logs.get(log) else {
+        return false;
+    };
+
+    let members = own_log.members.iter();
+    members
+        .filter_map(|member| peers.get(member)?.report.as_ref()?.logs.get(log))
+        .filter(|other| other.shares_history_with(own_log))
+        .all(|other| other.committed_index <= own_log.applied_index)
+}
+
 #[cfg(test)]
 mod tests {
+    use super::super::assessment::PeerState;
     use super::super::report::LogHealth;
     use super::*;
 
@@ -45,6 +61,8 @@ mod tests {
             voters: names(voters),
             members: names(voters),
             last_index,
+            committed_index: last_index,
+            applied_index: last_index,
             ..LogHealth::default()
         };
         HealthReport {
@@ -71,8 +89,22 @@ mod tests {
 
     #[test]
     fn neither_the_settings_nor_entries_alone_make_a_member() {
-        assert!(!has_joined(&report("abc", [0, 0]), "x"));
-        assert!(!has_joined(&report("bc", [5, 0]), "x"));
-        assert!(has_joined(&report("abc", [5, 0]), "x"));
+        assert!(!is_member(&report("abc", [0, 0]), "x"));
+        assert!(!is_member(&report("bc", [5, 0]), "x"));
+        assert!(is_member(&report("abc", [5, 0]), "x"));
+    }
+
+    #[test]
+    fn a_member_has_caught_up_when_it_has_applied_what_the_others_have_committed() {
+        let peer = PeerState {
+            report: Some(report("abc", [9, 0])),
+            ..PeerState::default()
+        };
+
+        for (peer_name, last_index, expected) in [("b", 5, false), ("b", 9, true), ("z", 5, true)] {
+            let peers = Peers::from([(peer_name.to_owned(), peer.clone())]);
+            let own = report("abc", [last_index, 0]);
+            assert_eq!(has_caught_up(&own, &peers, "x"), expected, "{peer_name}");
+        }
     }
 }

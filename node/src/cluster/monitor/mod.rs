@@ -384,9 +384,12 @@ impl Ticker {
         self.enforcement.restrict_clients(now, &own);
         // This starts the roles, so it comes after they have been given the log's availability.
         monitor.unjoined_logs.send_modify(|unjoined| {
-            unjoined.retain(|log| !joining::has_joined(&own, log));
+            unjoined.retain(|log| {
+                !joining::is_member(&own, log) || !joining::has_caught_up(&own, &state.peers, log)
+            });
             if self.auto_join {
-                own.wants_to_join.clone_from(unjoined);
+                let missing = unjoined.iter().filter(|log| !joining::is_member(&own, log));
+                own.wants_to_join = missing.cloned().collect();
             }
         });
         for (log, successor) in self.leader_preference.step(now, &own, &state.peers) {

@@ -25,6 +25,9 @@ use execution::{enter_epoch, replace_members};
 /// leaving it out would discard its data.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Time within which this node's own report shows a change of the members that has just been made.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The reason that a connection reports, as text, when the other node has another cluster token.
 const TOKEN_REJECTION: &str = "the cluster tokens differ";
 
@@ -213,9 +216,18 @@ async fn check_is_current(node: &NodeHandle, monitor: &Monitor) -> Result<(), Re
         return Err(RecoveryError::Fenced);
     }
 
-    let mut newer = monitor.reports();
-    newer.retain(|_, report| report.has_newer_members_than(&own_report));
-    let responses = probe_nodes(node, newer.keys(), REQUEST_TIMEOUT).await;
+    let newer_reports = || {
+        let own_report = monitor.own_report();
+        let mut reports = monitor.reports();
+        reports.retain(|_, report| report.has_newer_members_than(&own_report));
+        reports
+    };
+    let started = Instant::now();
+    while !newer_reports().is_empty() && started.elapsed() < CATCH_UP_TIMEOUT {
+        sleep(RETRY_INTERVAL).await;
+    }
+
+    let responses = probe_nodes(node, newer_reports().keys(), REQUEST_TIMEOUT).await;
     match responses.into_iter().find(|(_, response)| response.is_ok()) {
         Some((name, _)) => Err(RecoveryError::OutdatedMembers(name)),
         None => Ok(()),
