@@ -196,7 +196,7 @@ def check_restore(release: Release, objects: Mapping[str, bytes], query: str) ->
     release.change(restoreFrom=source)
     namespace.kubectl("wait", "pod/diwan-restore", "--for", "jsonpath={.status.phase}=Succeeded", f"--timeout={TIMEOUT_S}s")
 
-    release.change(restoreFrom="")
+    release.change(restoreFrom="", restoreOptions=[])
     for condition in ["create", "condition=Ready"]:
         namespace.kubectl("wait", "pod/diwan-0", "--for", condition, f"--timeout={TIMEOUT_S}s")
     expect("the number of members", len(release.wait_until_healthy()["nodes"]), len(PODS))
