@@ -141,6 +141,7 @@ impl MixedConsumers {
                     tag: 0,
                     id: 0,
                     after_ms: Some(self.random.below(5_000)),
+                    level: 0,
                     times_max: RETRIES_MAX,
                     bytes: 0,
                     from: Some((topic.into(), 0, *offset)),

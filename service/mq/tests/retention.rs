@@ -29,6 +29,7 @@ pub fn dead_letter_command(position: Position) -> Command {
         tag: 0,
         id: 0,
         after_ms: None,
+        level: 0,
         times_max: 0,
         bytes: 0,
         from: None,
@@ -58,6 +59,7 @@ pub fn run_expiry_with_limit(log: &mut TestLog, keep_ms: u64, keep_ms_max: Optio
     let mut count = 1;
 
     let batch = |from| Command::ExpireBatch {
+        unused: None,
         rule,
         horizon_ms: 72 * HOUR_MS,
         keep_ms_max,

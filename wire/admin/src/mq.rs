@@ -66,6 +66,8 @@ pub struct TopicDetails {
     /// The retention time of topics that have none of their own, from `mq.keep_hours`.
     pub default_keep_hours: u64,
     pub queues: Vec<TopicQueue>,
+    /// The brokers on which the topic has no queues, such as one that was added later.
+    pub missing_brokers: Vec<String>,
 }
 
 /// Topic settings to change. An existing topic keeps the current value of any omitted field.
@@ -73,9 +75,13 @@ pub struct TopicDetails {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PutTopic {
+    /// The number of writable queues on each broker. A change moves keys to other queues.
     pub queues: Option<u32>,
+    /// Whether an existing topic also gets queues on the brokers that lack it. That moves keys too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub all_brokers: bool,
     pub perm: Option<u32>,
-    /// Message type: `NORMAL`, `FIFO`, `DELAY`, `TRANSACTION` or `MIXED`.
+    /// Message type: `NORMAL`, `FIFO`, `DELAY`, `TRANSACTION`, `PRIORITY` or `MIXED`.
     #[serde(rename = "type")]
     pub kind: Option<String>,
     /// Durability mode: `quorum` or `async`.
@@ -134,7 +140,7 @@ pub struct QueueProgress {
     pub next: u64,
     pub lag: u64,
     pub unacknowledged: usize,
-    /// The client that holds the queue's lock.
+    /// The client that holds the queue's lock, or else the one that has last pulled from it.
     pub owner: Option<String>,
 }
 
@@ -153,16 +159,48 @@ pub struct ConsumerGroupDetails {
     pub lag_ms: u64,
     /// The number of dead letters.
     pub dead: usize,
-    /// The consumers that are connected to this node.
+    /// The consumers that are connected to any node. Two of them may have the same ID.
     pub clients: Vec<ConsumerClient>,
+    /// The estimated size of the messages that the group has not consumed, on each node.
+    pub lag_bytes: u64,
+    /// The reasons why the group lags, misses messages or keeps them on the disk.
+    pub findings: Vec<GroupFinding>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+/// A problem of a consumer group, and its remedy.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct GroupFinding {
+    /// `duplicate_client_id`, `different_subscriptions`, `no_consumer`, `unread_queues`,
+    /// `blocked_queue`, `unused_subscription` or `held_messages`.
+    pub kind: String,
+    pub topic: Option<String>,
+    /// The clients, queues or messages that are affected.
+    pub subjects: Vec<String>,
+    /// The estimated size of the messages that the subscription keeps.
+    pub bytes: Option<u64>,
+    pub problem: String,
+    pub remedy: String,
+    /// The command that the remedy mentions.
+    pub command: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ResetOffsets {
     pub topic: String,
     /// Message time from which the group resumes consuming. If omitted, the group skips to the end.
     pub from_ms: Option<u64>,
+    /// The broker of `queue`, if the topic has several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub broker: Option<String>,
+    /// The only queue to reset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<u32>,
+    /// The offset in `queue` from which the group resumes, instead of a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offset: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -20,6 +20,9 @@ pub mod key {
     pub const PRODUCER_GROUP: &str = "PGROUP";
     pub const TRANSACTION_ID: &str = "__transactionId__";
     pub const CHECK_IMMUNITY_SEC: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
+    pub const CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
+    pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
+    pub const LITE_TOPIC: &str = "__LITE_TOPIC";
     pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
     pub const REAL_TOPIC: &str = "REAL_TOPIC";
     pub const REAL_QUEUE: &str = "REAL_QID";

@@ -3,6 +3,7 @@
 mod dead_letters;
 mod groups;
 mod messages;
+mod offsets;
 mod permissions;
 mod search;
 mod tier;
@@ -20,7 +21,8 @@ use diwan_wire_admin::{ApiError, Empty, ErrorCode, SortOrder, content_version};
 use diwan_wire_rocketmq::check_topic;
 
 use super::{ChangeError, MessageLog, system_topics};
-use crate::state::{Broker, Command, RETENTION_ATTRIBUTE, Rejection, TopicConfig};
+use crate::state::{Broker, Command, PRIORITY, RETENTION_ATTRIBUTE, Rejection, TopicConfig};
+pub(super) use messages::format_offset_id;
 use permissions::{readable_topic, writable_topic};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -42,8 +44,9 @@ impl MessageLog {
             .bind(routes::GET_GROUP, groups::get_group)
             .bind(routes::PUT_GROUP, groups::put_group)
             .bind(routes::DELETE_GROUP, groups::delete_group)
-            .bind(routes::PREVIEW_RESET, groups::preview_reset)
-            .bind(routes::RESET_OFFSETS, groups::reset_offsets)
+            .bind(routes::DELETE_SUBSCRIPTION, offsets::delete_subscription)
+            .bind(routes::PREVIEW_RESET, offsets::preview_reset)
+            .bind(routes::RESET_OFFSETS, offsets::reset_offsets)
             .bind(routes::LIST_DEAD_LETTERS, dead_letters::list_dead_letters)
             .bind(
                 routes::REMOVE_DEAD_LETTERS,
@@ -185,10 +188,12 @@ async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails
     let name = readable_topic(&call)?;
     let mut config = None;
     let mut queues = Vec::new();
+    let mut missing_brokers = Vec::new();
 
     for log in messages.all_logs() {
         let state = log.frozen_state();
         let Some(topic) = state.topic(name) else {
+            missing_brokers.push(log.settings().broker_name.clone());
             continue;
         };
         queues.extend(topic.queues().map(|(number, queue)| TopicQueue {
@@ -220,6 +225,7 @@ async fn get_topic(messages: MessageLog, call: ApiRequest) -> Reply<TopicDetails
             attributes: config.attributes,
         },
         queues,
+        missing_brokers,
     }))
 }
 
@@ -252,17 +258,17 @@ fn changed_topic(name: &str, existing: Option<TopicConfig>, request: &PutTopic) 
     config
 }
 
-/// Creates or updates a topic in every log. Settings that the request omits keep their values.
+/// Creates a topic in every log, or updates it. Settings that the request omits keep their values.
 async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
     let name = writable_topic(&call)?;
     check_topic(name).map_err(|error| ApiError::invalid_name("topic", error))?;
     let request: PutTopic = call.json_or_default()?;
 
     if let Some(kind) = request.kind.as_deref()
-        && !["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"].contains(&kind)
+        && !["NORMAL", "FIFO", "DELAY", "TRANSACTION", PRIORITY, "MIXED"].contains(&kind)
     {
         return Err(ApiError::invalid(format!(
-            "invalid topic type {kind}: use NORMAL, FIFO, DELAY, TRANSACTION or MIXED"
+            "invalid topic type {kind}: use NORMAL, FIFO, DELAY, TRANSACTION, PRIORITY or MIXED"
         )));
     }
     if let Some(durability) = request.durability.as_deref()
@@ -284,8 +290,22 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
         }
     }
 
+    let mut logs = messages.all_logs();
+    for log in &logs {
+        let needs_version_7 = request.kind.as_deref() == Some(PRIORITY);
+        if needs_version_7 && !log.wait_for_version(Broker::has_version_7).await {
+            return Err(ApiError::not_upgraded());
+        }
+        log.catch_up().await;
+    }
+
+    // Queues in a further log would move the topic's keys, so they need an explicit request.
+    if !request.all_brokers && messages.topic_definition(name).is_some() {
+        logs.retain(|log| log.state().lock().topic(name).is_some());
+    }
+
     let change = |existing| changed_topic(name, existing, &request);
-    update::update_in_all_logs(&messages, name, call.query()?, &change).await?;
+    update::update_in_logs(logs, name, call.query()?, &change).await?;
     Ok(Json(Empty {}))
 }
 

@@ -45,6 +45,8 @@ pub(super) struct MessageBatch {
     /// Checksum of the first message's unique ID.
     pub(super) first_id: u32,
     pub(super) body_bytes: usize,
+    /// The number of queues that the producer expects if the send creates the topic.
+    pub(super) queues_if_created: u32,
     /// The unique IDs of the messages, if debug logging is on.
     pub(super) logged_ids: Vec<String>,
 }
@@ -94,6 +96,7 @@ impl BatchBuilder {
             is_immediate: true,
             first_id: 0,
             body_bytes: 0,
+            queues_if_created: super::route::AUTO_QUEUES,
             logged_ids: Vec::new(),
         };
 

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_wire_rocketmq::Command;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::filter::{FilterError, MessageFilter};
 use super::routing::{Member, Transport};
@@ -90,6 +92,8 @@ pub(super) struct GroupMember {
     pub(super) version: i32,
     /// Time of the last heartbeat, in milliseconds since the Unix epoch.
     pub(super) heartbeat_ms: u64,
+    pub(super) last_heartbeat: Instant,
+    pub(super) first_heartbeat: Instant,
     /// Name of the access key that has signed the last heartbeat.
     pub(super) access_key: Option<Name>,
     /// Consumer settings, or `None` for a producer.
@@ -97,18 +101,33 @@ pub(super) struct GroupMember {
 }
 
 impl GroupMember {
-    fn to_member(&self, id: &str) -> Member {
+    /// Returns whether the member reads all queues itself, and keeps its own offsets.
+    pub(super) fn is_broadcasting(&self) -> bool {
         let settings = self.consumer.as_ref();
+        settings.is_some_and(|it| it.model == BROADCASTING)
+    }
+
+    fn to_member(&self, id: &str) -> Member {
         Member {
             id: id.to_owned(),
             peer: self.link.peer.ip(),
-            is_broadcasting: settings.is_some_and(|it| it.model == BROADCASTING),
+            is_broadcasting: self.is_broadcasting(),
             transport: Transport::Remoting { link: self.link.id },
         }
     }
 }
 
-type MembersByGroup = HashMap<Name, BTreeMap<String, GroupMember>>;
+/// The members of a group by client ID and connection. Two processes may use the same client ID.
+type Members = BTreeMap<(String, u64), GroupMember>;
+type MembersByGroup = HashMap<Name, Members>;
+
+/// Returns the newest connection of each client ID.
+fn by_client_id(members: Option<&Members>) -> BTreeMap<String, GroupMember> {
+    let members = members.into_iter().flatten();
+    members
+        .map(|((id, _), member)| (id.clone(), member.clone()))
+        .collect()
+}
 
 #[derive(Default)]
 pub(super) struct GroupMembers {
@@ -125,9 +144,9 @@ impl RemotingClients {
         self.0.lock()
     }
 
-    /// Adds or updates a group member. Returns true if the member is new or its connection or
-    /// topics have changed, so that the group must rebalance.
-    pub(super) fn join(&self, group: &Name, client: &str, member: GroupMember) -> bool {
+    /// Adds or updates a group member. Returns true if the member is new or its topics have
+    /// changed, so that the group must rebalance.
+    pub(super) fn join(&self, group: &Name, client: &str, mut member: GroupMember) -> bool {
         let mut registry = self.lock();
         let groups = match member.consumer {
             Some(_) => &mut registry.consumers,
@@ -140,9 +159,15 @@ impl RemotingClients {
             consumer.map(|consumer| consumer.subscriptions.keys().cloned().collect::<Vec<_>>())
         };
 
-        let current = (member.link.id, topics(&member));
-        let previous = members.insert(client.to_owned(), member);
-        previous.is_none_or(|previous| (previous.link.id, topics(&previous)) != current)
+        let key = (client.to_owned(), member.link.id);
+        let previous = members.get(&key);
+        let has_changed = previous.is_none_or(|previous| topics(previous) != topics(&member));
+        if let Some(previous) = previous {
+            member.first_heartbeat = previous.first_heartbeat;
+        }
+
+        members.insert(key, member);
+        has_changed
     }
 
     /// Removes a client from a group. Returns true if a consumer left, so that the group must
@@ -158,7 +183,9 @@ impl RemotingClients {
         let Some(members) = groups.get_mut(group) else {
             return false;
         };
-        let was_member = members.remove(client).is_some();
+        let count_before = members.len();
+        members.retain(|(id, _), _| id != client);
+        let was_member = members.len() < count_before;
         if members.is_empty() {
             groups.remove(group);
         }
@@ -167,6 +194,16 @@ impl RemotingClients {
 
     /// Removes all members on a closed connection. Returns the consumer groups that must rebalance.
     pub(super) fn remove_connection(&self, link: u64) -> Vec<Name> {
+        self.remove_members(&|member| member.link.id == link)
+    }
+
+    /// Removes the members that no heartbeat has named for `timeout`. Returns the consumer groups
+    /// that must rebalance.
+    pub(super) fn remove_expired(&self, timeout: Duration) -> Vec<Name> {
+        self.remove_members(&|member| member.last_heartbeat.elapsed() >= timeout)
+    }
+
+    fn remove_members(&self, is_removed: &dyn Fn(&GroupMember) -> bool) -> Vec<Name> {
         let mut registry = self.lock();
         let mut changed = Vec::new();
         let GroupMembers {
@@ -180,7 +217,7 @@ impl RemotingClients {
             changed.clear();
             groups.retain(|group, members| {
                 let count_before = members.len();
-                members.retain(|_, member| member.link.id != link);
+                members.retain(|_, member| !is_removed(member));
                 if members.len() < count_before {
                     changed.push(group.clone());
                 }
@@ -193,11 +230,16 @@ impl RemotingClients {
 
     /// Returns the consumers of a group, by client ID.
     pub(super) fn consumers(&self, group: &str) -> BTreeMap<String, GroupMember> {
-        self.lock()
-            .consumers
-            .get(group)
-            .cloned()
-            .unwrap_or_default()
+        by_client_id(self.lock().consumers.get(group))
+    }
+
+    /// Returns each connection of a group's consumers with its client ID.
+    pub(super) fn consumer_connections(&self, group: &str) -> Vec<(String, GroupMember)> {
+        let registry = self.lock();
+        let members = registry.consumers.get(group).into_iter().flatten();
+        members
+            .map(|((id, _), member)| (id.clone(), member.clone()))
+            .collect()
     }
 
     /// Returns the groups that have a consumer.
@@ -209,36 +251,42 @@ impl RemotingClients {
     pub(super) fn members(&self, group: &str) -> Vec<Member> {
         let registry = self.lock();
         let members = registry.consumers.get(group).into_iter().flatten();
-        members.map(|(id, member)| member.to_member(id)).collect()
+        members
+            .map(|((id, _), member)| member.to_member(id))
+            .collect()
     }
 
     /// Returns the consumer on connection `link`. Before its heartbeat, only its address is known.
     pub(super) fn member_on_link(&self, group: &str, link: &ClientLink) -> Member {
+        let member = self.member_on_link_id(group, link.id);
+        member.unwrap_or_else(|| Member {
+            id: String::new(),
+            peer: link.peer.ip(),
+            is_broadcasting: false,
+            transport: Transport::Unknown,
+        })
+    }
+
+    /// Returns the consumer on connection `link`, if a heartbeat has named it.
+    pub(super) fn member_on_link_id(&self, group: &str, link: u64) -> Option<Member> {
         let registry = self.lock();
-        let mut members = registry.consumers.get(group).into_iter().flatten();
-        match members.find(|(_, member)| member.link.id == link.id) {
-            Some((id, member)) => member.to_member(id),
-            None => Member {
-                id: String::new(),
-                peer: link.peer.ip(),
-                is_broadcasting: false,
-                transport: Transport::Unknown,
-            },
-        }
+        let mut members = registry.consumers.get(group)?.iter();
+        let ((id, _), member) = members.find(|(_, member)| member.link.id == link)?;
+        Some(member.to_member(id))
     }
 
     /// Returns the producers of a group, by client ID.
     pub(super) fn producers(&self, group: &str) -> BTreeMap<String, GroupMember> {
-        self.lock()
-            .producers
-            .get(group)
-            .cloned()
-            .unwrap_or_default()
+        by_client_id(self.lock().producers.get(group))
     }
 
     /// Returns the producers of all groups, by group and client ID.
     pub(super) fn all_producers(&self) -> HashMap<Name, BTreeMap<String, GroupMember>> {
-        self.lock().producers.clone()
+        let registry = self.lock();
+        let groups = registry.producers.iter();
+        groups
+            .map(|(name, members)| (name.clone(), by_client_id(Some(members))))
+            .collect()
     }
 
     /// Returns the subscription to a topic of the consumer on connection `link`.
@@ -260,19 +308,19 @@ impl RemotingClients {
     pub(super) fn is_broadcasting(&self, group: &str, link: u64) -> bool {
         let registry = self.lock();
         let mut members = registry.consumers.get(group).into_iter().flatten();
-        let entry = members.find(|(_, member)| member.link.id == link);
-        let consumer = entry.and_then(|(_, member)| member.consumer.as_ref());
-        consumer.is_some_and(|consumer| consumer.model == BROADCASTING)
+        members.any(|(_, member)| member.link.id == link && member.is_broadcasting())
     }
 
-    /// Returns the connection of the client with this ID.
+    /// Returns the newest connection of the client with this ID.
     pub(super) fn find_link(&self, client: &str) -> Option<Arc<ClientLink>> {
+        let connections = (client.to_owned(), 0)..=(client.to_owned(), u64::MAX);
         let registry = self.lock();
         let mut groups = registry
             .producers
             .values()
             .chain(registry.consumers.values());
-        let member = groups.find_map(|members| members.get(client))?;
+        let (_, member) =
+            groups.find_map(|members| members.range(connections.clone()).next_back())?;
         Some(member.link.clone())
     }
 

@@ -10,7 +10,7 @@ use diwan_wire_rocketmq::{Properties, key};
 use crate::state::{DeliveryTime, GroupConfig};
 
 /// Level of a message's first retry. Each further retry uses the next level.
-const FIRST_RETRY_LEVEL: u32 = 3;
+pub(super) const FIRST_RETRY_LEVEL: u32 = 3;
 /// Maximum number of delay levels.
 const LEVELS_MAX: usize = 1_000;
 /// The units of a delay, with their length in milliseconds, from the longest to the shortest.

@@ -1,14 +1,12 @@
 //! Reading messages for delivery, and adding their delivery state to them.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_wire_rocketmq::{Message, OffsetId, Properties, key, sys_flag};
+use diwan_wire_rocketmq::{OffsetId, Properties, key, sys_flag};
 use tokio::time::sleep;
 
-use super::message::{PROPERTIES_BYTES_MAX, REGION};
 use super::{MessageLog, delay};
 use crate::segment::{Access, SegmentError, SegmentStore};
 use crate::state::{
@@ -39,6 +37,10 @@ pub(super) struct DeliveredMessage {
     pub(super) stored_ms: u64,
     /// Delivery time of a delayed message, in milliseconds since the Unix epoch.
     pub(super) due_ms: Option<u64>,
+    /// Time at which a transactional message, a retry or a dead letter entered its queue.
+    pub(super) arrived_ms: Option<u64>,
+    /// The record of a retry or a dead letter.
+    pub(super) copy: Option<MessageCopy>,
     pub(super) reconsume_times: u32,
     pub(super) sys_flag: i32,
     pub(super) properties: Properties,
@@ -46,50 +48,31 @@ pub(super) struct DeliveredMessage {
 }
 
 impl DeliveredMessage {
-    /// Returns the store time that RocketMQ clients see. RocketMQ stores a delayed message again
-    /// when it is due.
+    /// Returns the store time that RocketMQ clients see. RocketMQ stores a message again whenever it
+    /// enters a queue.
     pub(super) fn client_stored_ms(&self) -> u64 {
-        self.due_ms.unwrap_or(0).max(self.stored_ms)
-    }
-
-    /// Appends the message to `out` in the encoding of the remoting protocol.
-    pub(super) fn write_remoting(&self, store_host: SocketAddr, out: &mut Vec<u8>) {
-        let is_committed = self.sys_flag & sys_flag::TRANSACTION == sys_flag::COMMIT;
-        let mut properties = self.properties.write();
-
-        // Java consumers record a trace only for a message that has a region.
-        let region = [key::REGION, "\u{1}", REGION, "\u{2}"];
-        let bytes = properties.len() + region.iter().map(|part| part.len()).sum::<usize>();
-        if bytes <= PROPERTIES_BYTES_MAX && self.properties.get(key::REGION).is_none() {
-            properties.extend(region);
-        }
-
-        let message = Message {
-            topic: &self.topic,
-            queue_id: self.queue as i32,
-            queue_offset: self.offset as i64,
-            physical_offset: self.position.offset(),
-            flag: self.message.flag,
-            sys_flag: self.sys_flag,
-            born_ms: self.message.born_ms as i64,
-            born_host: self.message.born_host,
-            stored_ms: self.client_stored_ms() as i64,
-            store_host,
-            reconsume_times: self.reconsume_times as i32,
-            prepared_offset: if is_committed {
-                self.position.offset()
-            } else {
-                0
-            },
-            properties: &properties,
-            body: &self.message.body,
-        };
-        message.write(out);
+        self.due_ms
+            .max(self.arrived_ms)
+            .unwrap_or(0)
+            .max(self.stored_ms)
     }
 
     pub(super) fn tag(&self) -> Option<&str> {
         self.properties.get(key::TAGS)
     }
+}
+
+/// Adds the properties that RocketMQ stores with a half message. The Java client derives the
+/// transaction ID only if the message is still marked as transactional.
+///
+/// Source:
+/// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/transaction/queue/TransactionalMessageBridge.java
+fn add_transaction_properties(properties: &mut Properties, message: &StoredMessage) {
+    let id = properties.unique_id().to_owned();
+    properties.set(key::TRANSACTION, "true");
+    properties.set(key::TRANSACTION_ID, id);
+    properties.set(key::REAL_TOPIC, &*message.topic);
+    properties.set(key::REAL_QUEUE, message.queue.to_string());
 }
 
 impl MessageLog {
@@ -201,7 +184,7 @@ impl MessageLog {
             // Consumers receive a transactional message only after its commit, so mark it as
             // committed.
             flags = flags & !sys_flag::TRANSACTION | sys_flag::COMMIT;
-            properties.remove(key::TRANSACTION);
+            add_transaction_properties(&mut properties, &message);
         }
 
         let due_ms = match message.due {
@@ -213,22 +196,20 @@ impl MessageLog {
             delay::mark_delivered(&mut properties, due_ms);
         }
 
-        if properties.get(key::REPLY_TO_CLIENT).is_some() {
-            // The consumer derives the name of the reply topic from this cluster name.
-            properties.set(key::CLUSTER, &*self.settings().cluster);
-        }
-
-        // A message whose transaction was never decided names the queue that it was meant for.
-        if **topic == *UNDECIDED_TOPIC {
-            properties.set(key::REAL_TOPIC, &*message.topic);
-            properties.set(key::REAL_QUEUE, message.queue.to_string());
-        }
-
         let mut reconsume_times = message.reconsume_times;
         if let Some(copied) = &copied {
             reconsume_times = reconsume_times.saturating_add(copied.times);
             self.add_origin_properties(&mut properties, copied, &message.topic);
         }
+
+        let is_late = copied.is_some() || flags & sys_flag::TRANSACTION != 0;
+        let arrived_ms = is_late.then(|| {
+            let state = self.state().lock();
+            let is_queued = state.half_message(position).is_none();
+            state
+                .late_arrival_ms(topic, queue, offset)
+                .filter(|_| is_queued)
+        });
 
         Ok(Some(DeliveredMessage {
             topic: topic.clone(),
@@ -237,6 +218,8 @@ impl MessageLog {
             position,
             stored_ms,
             due_ms,
+            arrived_ms: arrived_ms.flatten(),
+            copy: copied,
             reconsume_times,
             sys_flag: flags,
             properties,
@@ -278,6 +261,17 @@ impl MessageLog {
         let state = self.state().lock();
         let queue = state.topic(topic).and_then(|topic| topic.queue(queue));
         queue.is_none_or(|queue| offset < queue.first_offset())
+    }
+
+    /// Reads a queued message that a client may have received from another node.
+    pub(super) async fn read_committed(
+        &self,
+        position: Position,
+    ) -> io::Result<Option<DeliveredMessage>> {
+        match self.read_at_position(position, false).await? {
+            None if self.catch_up().await => self.read_at_position(position, false).await,
+            found => Ok(found),
+        }
     }
 
     /// Reads the message at `position` and looks up its queue and offset. With `is_waiting`, the

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::MessageLog;
 use super::retention_policy::RetentionPolicy;
-use crate::state::{Command, CommandResult, Name, RetentionRule};
+use crate::state::{Command, CommandResult, Name, RetentionRule, UnusedRule};
 
 /// Interval between checks of the free disk space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -19,6 +19,9 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const KEEP_MS_MIN: u64 = 60_000;
 /// Interval between deletions of consumed messages while free space is below the reserve.
 const EARLY_EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which the log must have been available before an offline group loses messages. Its
+/// consumers could not have connected during an outage of the cluster.
+const RECONNECTION_TIME: Duration = Duration::from_secs(3_600);
 
 /// Returns the free and total bytes of the file system that contains `directory`. As in `df` and in
 /// RocketMQ, the total does not include free blocks that the file system reserves.
@@ -81,9 +84,11 @@ impl MessageLog {
                 let free_mb = free >> 20;
                 if is_short {
                     let oldest_topic = self.oldest_topic().await;
+                    let largest_backlog = self.largest_backlog().await;
                     tracing::warn!(
                         free_mb,
                         oldest_topic = oldest_topic.as_deref(),
+                        group_with_largest_lag = largest_backlog.as_deref(),
                         "free disk space is below mq.reserve_mb: sends are rejected, consumers continue"
                     );
                 } else {
@@ -114,7 +119,8 @@ impl MessageLog {
                 && let Some(policy) = self.retention_policy()
             {
                 last_expiry = Some(Instant::now());
-                self.expire_consumed(policy.rule, KEEP_MS_MIN).await;
+                let unused = policy.unused_rule(false);
+                self.expire_consumed(policy.rule, unused, KEEP_MS_MIN).await;
             }
         }
     }
@@ -123,14 +129,16 @@ impl MessageLog {
     /// disk usage exceeds its threshold.
     pub(super) async fn run_retention(self) {
         let mut shortened_keep_ms = u64::MAX;
+        let mut available_since = Instant::now();
         loop {
             sleep(super::EXPIRY_INTERVAL).await;
             // A node that lags may not know all members.
             if !self.catch_up().await {
+                available_since = Instant::now();
                 continue;
             }
 
-            let Some(RetentionPolicy { rule, disk_percent }) = self.retention_policy() else {
+            let Some(policy) = self.retention_policy() else {
                 tracing::warn!(
                     "this node deletes no messages until all members have reported their retention; \
                      start, upgrade or remove the member that has not"
@@ -138,14 +146,18 @@ impl MessageLog {
                 continue;
             };
 
-            self.delete_expired_and_warn(rule).await;
+            let rule = policy.rule;
+            let unused = policy.unused_rule(available_since.elapsed() >= RECONNECTION_TIME);
+            self.delete_expired_and_warn(rule, unused).await;
 
             let used_percent = free_and_total_bytes(&self.settings().data)
                 .and_then(|(free, total)| (100 * total.saturating_sub(free)).checked_div(total));
             match used_percent {
                 // The deletion applies to all nodes, so a standby's disk must not cause it.
                 Some(used_percent)
-                    if used_percent > disk_percent && self.is_voter() && self.expires_early() =>
+                    if used_percent > policy.disk_percent
+                        && self.is_voter()
+                        && self.expires_early() =>
                 {
                     // Halve the retention time on each pass, so that the oldest messages are
                     // deleted first and no more are deleted than necessary.
@@ -162,7 +174,7 @@ impl MessageLog {
                         keep_s = shortened_keep_ms / 1_000,
                         "disk usage is above the threshold: deleting consumed messages early"
                     );
-                    self.expire_consumed(rule, shortened_keep_ms).await;
+                    self.expire_consumed(rule, unused, shortened_keep_ms).await;
                 }
                 _ => shortened_keep_ms = u64::MAX,
             }
@@ -170,10 +182,10 @@ impl MessageLog {
     }
 
     /// Deletes expired messages, and logs a warning if some of them had not been consumed.
-    async fn delete_expired_and_warn(&self, rule: RetentionRule) {
+    async fn delete_expired_and_warn(&self, rule: RetentionRule, unused: Option<UnusedRule>) {
         let totals = || self.state().lock().totals().clone();
         let before = totals();
-        self.delete_expired(rule, None).await;
+        self.delete_expired(rule, unused, None).await;
         // Wait until this node has applied the deletions, so that its totals include them.
         self.catch_up().await;
 
@@ -212,9 +224,26 @@ impl MessageLog {
             .ok()?
     }
 
+    /// Returns the group whose unconsumed messages need the most space.
+    async fn largest_backlog(&self) -> Option<Name> {
+        let scan = self.scan_state(|state| {
+            let sizes = state.groups().map(|(name, group)| {
+                let bytes: u64 = state.backlogs(group).map(|backlog| backlog.bytes()).sum();
+                (bytes, name.clone())
+            });
+            sizes.max().filter(|(bytes, _)| *bytes > 0)
+        });
+        scan.await.ok()?.map(|(_, name)| name)
+    }
+
     /// Submits the commands that delete expired messages. No other function submits them. After a
     /// failure, the next periodic call deletes the remaining messages.
-    async fn delete_expired(&self, mut rule: RetentionRule, keep_ms_max: Option<u64>) {
+    async fn delete_expired(
+        &self,
+        mut rule: RetentionRule,
+        unused: Option<UnusedRule>,
+        keep_ms_max: Option<u64>,
+    ) {
         let host = &self.0.host;
         let horizon_ms = rule.keep_ms;
         // Log versions before 5 ignore `keep_ms_max`.
@@ -234,6 +263,7 @@ impl MessageLog {
             rule,
             horizon_ms,
             keep_ms_max,
+            unused,
             from,
         };
         let mut from = None;
@@ -244,7 +274,12 @@ impl MessageLog {
 
     /// Frees disk space by deleting consumed messages older than `keep_ms`, before the configured
     /// retention time has passed.
-    async fn expire_consumed(&self, configured: RetentionRule, keep_ms: u64) {
+    async fn expire_consumed(
+        &self,
+        configured: RetentionRule,
+        unused: Option<UnusedRule>,
+        keep_ms: u64,
+    ) {
         let rule = RetentionRule {
             keep_ms: configured.keep_ms,
             even_unconsumed: false,
@@ -253,7 +288,7 @@ impl MessageLog {
             keeps_unread: configured.keeps_unread || !configured.even_unconsumed,
         };
 
-        self.delete_expired(rule, Some(keep_ms)).await;
+        self.delete_expired(rule, unused, Some(keep_ms)).await;
         // Disk space is freed only when a snapshot lets the log be truncated. From log version 4
         // on, sealing requests that snapshot.
         if !self.state().lock().has_version_4() {

@@ -43,7 +43,7 @@ impl MessageLog {
         let state = self.frozen_state();
         for (name, group) in state.groups().filter(|(name, _)| is_wanted(name)) {
             for backlog in state.backlogs(group) {
-                let (queue, Some(offset)) = (backlog.queue, backlog.offset) else {
+                let (queue, Some(offset)) = (backlog.queue, backlog.first_needed()) else {
                     continue;
                 };
 

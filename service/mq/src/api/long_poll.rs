@@ -69,6 +69,7 @@ impl MessageLog {
         is_selected: impl Fn() -> bool,
         on_lost: impl Fn(),
     ) -> Result<Vec<(Delivery, DeliveredMessage)>, ChangeError> {
+        self.align_group(&pop.group).await?;
         let retries = retry_topic(&pop.group);
         let mut is_first_round = true;
         let mut read_error = None;

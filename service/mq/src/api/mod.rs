@@ -8,9 +8,12 @@ mod admin;
 mod batch;
 mod clients;
 mod command_batcher;
+mod commits;
 mod debug_log;
+mod definitions;
 mod delay;
 mod deliver;
+mod diagnosis;
 mod disk_retention;
 mod federation;
 mod filter;
@@ -25,10 +28,13 @@ mod message;
 mod offsets;
 mod peers;
 mod popped;
+mod priority;
 mod produce;
+mod pulls;
 mod read_ahead;
 mod readers;
 mod remoting;
+mod remoting_message;
 mod replay_budget;
 mod retention_policy;
 mod route;
@@ -37,6 +43,7 @@ mod scan;
 mod signed_date;
 mod statistics;
 mod storage;
+mod subscriptions;
 mod system_topics;
 mod tier_outage;
 mod transaction_check;
@@ -139,6 +146,8 @@ pub struct Settings {
     pub creates_topics: bool,
     /// Retention time of messages.
     pub keep: Duration,
+    /// The time after which a subscription that no consumer names is reported.
+    pub unused_subscription_after: Duration,
     /// Maximum rate at which a consumer group reads sealed messages, if there is one.
     pub replay_bytes_per_second: Option<std::num::NonZeroU64>,
     /// The data directory, whose disk is monitored.
@@ -216,6 +225,10 @@ struct MessageLogState {
     reply_topic: String,
     clients: RemotingClients,
     grpc: grpc::GrpcSessions,
+    pulls: pulls::Pulls,
+    commits: commits::CommitsInFlight,
+    /// The number of findings of each consumer group and kind, if this node reports them.
+    finding_counts: Mutex<diagnosis::FindingCounts>,
     unreachable_peers: peers::UnreachablePeers,
     waiters: Arc<ArrivalNotifiers>,
     log: Arc<dyn RetainedEntries>,
@@ -238,7 +251,8 @@ struct MessageLogState {
     /// Number of requests that received an error response.
     error_responses: Arc<AtomicU64>,
     expired_signatures: AtomicU64,
-    /// Broker address embedded in offset message IDs. It is the same on all nodes.
+    /// This node's broker address, which messages and their offset IDs name. Some clients send
+    /// failed messages back to it.
     store_host: Mutex<SocketAddr>,
     siblings: logs::SiblingLogs,
     on_change: OnceLock<OnChange>,
@@ -265,6 +279,7 @@ impl MessageLog {
 
         // The service has no effects. Its events wake long polls and start transaction checks.
         let (checks, due_checks) = tokio::sync::mpsc::unbounded_channel();
+        let (resets, reset_groups) = tokio::sync::mpsc::unbounded_channel();
         let event_waiters = waiters.clone();
         let host = diwan_storage_service_host::start(
             options,
@@ -272,7 +287,7 @@ impl MessageLog {
             move |event| match event {
                 Event::Check(position) => drop(checks.send(position)),
                 Event::Arrived(topic, queue) => event_waiters.notify_arrival(&topic, queue),
-                Event::Reset(_) => event_waiters.notify_all(),
+                Event::Reset(group) => drop(resets.send(group)),
             },
         );
 
@@ -287,6 +302,9 @@ impl MessageLog {
             settings,
             clients: RemotingClients::default(),
             grpc: grpc::GrpcSessions::default(),
+            pulls: pulls::Pulls::default(),
+            commits: commits::CommitsInFlight::default(),
+            finding_counts: Mutex::default(),
             unreachable_peers: peers::UnreachablePeers::default(),
             waiters,
             store: Arc::new(SegmentStore::new(log.attachments().to_owned(), tier)),
@@ -318,6 +336,11 @@ impl MessageLog {
         diwan_core_cold::spawn(messages.clone().run_sealing());
         diwan_core_cold::spawn(messages.clone().run_garbage_collection());
         diwan_core_cold::spawn(messages.clone().run_tier_reviews());
+        diwan_core_cold::spawn(messages.clone().track_subscriptions());
+        diwan_core_cold::spawn(remoting::run_reset_notifications(
+            messages.clone(),
+            reset_groups,
+        ));
         diwan_core_cold::spawn(transaction_check::run_transaction_checks(
             messages.clone(),
             due_checks,
@@ -400,6 +423,10 @@ impl MessageLog {
         &self.0.grpc
     }
 
+    fn pulls(&self) -> &pulls::Pulls {
+        &self.0.pulls
+    }
+
     fn waiters(&self) -> &ArrivalNotifiers {
         &self.0.waiters
     }
@@ -459,50 +486,6 @@ impl MessageLog {
     /// Waits until this node has applied every committed change. Returns false on timeout.
     pub async fn catch_up(&self) -> bool {
         self.0.host.read_barrier(SUBMIT_TIMEOUT).await
-    }
-
-    /// Ensures that a topic exists, creating it if automatic creation is allowed.
-    async fn ensure_topic(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
-        let exists = self.state().lock().topic(name).is_some();
-        if exists {
-            Ok(())
-        } else {
-            Box::pin(self.auto_create_topic(name, queues)).await
-        }
-    }
-
-    async fn auto_create_topic(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
-        self.ensure_system_topic(name).await;
-        // The topic may have just been created on another node, so catch up with the leader.
-        self.catch_up().await;
-        if self.state().lock().topic(name).is_some() {
-            return Ok(());
-        }
-
-        let is_group_topic = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
-        if !self.0.settings.creates_topics && !is_group_topic {
-            return Err(Rejection::NoTopic(name.clone()).into());
-        }
-        let queues = if is_group_topic {
-            1
-        } else {
-            queues.clamp(1, route::AUTO_QUEUES)
-        };
-
-        let config = crate::state::TopicConfig::new(name, queues);
-        self.submit(Command::NewTopic(config.clone())).await?;
-        self.catch_up().await;
-
-        if !is_group_topic {
-            for log in self.all_logs() {
-                if log.state().lock().topic(name).is_none() {
-                    // A failure can be ignored, because the first send to that log creates the
-                    // topic.
-                    let _ = log.submit(Command::NewTopic(config.clone())).await;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Keeps this node's advertised addresses and transaction check settings registered in the

@@ -87,7 +87,7 @@ pub(super) async fn plan_reset(
         (0..queues).filter(|queue| only_queue.is_none_or(|only_queue| only_queue == *queue))
     {
         let offset = match explicit_offset.filter(|_| only_queue.is_some()) {
-            Some(explicit_offset) => explicit_offset,
+            Some(offset) => offset.min(messages.state().lock().queue_end(topic, queue)),
             None => offset_at_time(messages, topic, queue, from_ms).await?,
         };
         offsets.push((topic.clone(), queue, offset));

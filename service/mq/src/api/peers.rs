@@ -68,11 +68,9 @@ impl MessageLog {
         leading_member.is_none_or(|(_, addresses)| !self.is_reachable(&addresses))
     }
 
-    /// Returns the broker address of the member whose name sorts first. Every node uses it in
-    /// offset message IDs, so a message has the same ID on all nodes.
-    async fn first_member_address(&self) -> Option<SocketAddr> {
-        let first = self.settings().members.borrow().iter().min().cloned()?;
-        let address = self.state().lock().nodes().get(&first)?.broker.clone();
+    /// Returns the address of this node's broker port that its offset message IDs contain.
+    async fn resolve_own_address(&self) -> Option<SocketAddr> {
+        let address = self.settings().advertised.broker.clone();
 
         // An ID holds an IP address, so a host name is resolved. IPv4 addresses sort first.
         let resolved = timeout(PROBE_INTERVAL, lookup_host(address)).await.ok()?;
@@ -82,8 +80,8 @@ impl MessageLog {
     /// Periodically probes the other nodes and updates the address used in offset message IDs.
     pub(super) async fn probe_peers(self) {
         loop {
-            if let Some(first) = self.first_member_address().await {
-                *self.0.store_host.lock() = first;
+            if let Some(address) = self.resolve_own_address().await {
+                *self.0.store_host.lock() = address;
             }
 
             let others = self.other_members();

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::batch::{ANY_QUEUE, MessageBatch};
 use super::message::ProducedMessage;
-use super::{ChangeError, MessageLog, SUBMIT_TIMEOUT, debug_log, fail_on_rejection, route};
+use super::{ChangeError, MessageLog, SUBMIT_TIMEOUT, debug_log, fail_on_rejection};
 use crate::state::{
     Command, CommandResult, EncodedMessages, Name, QUEUES_MAX, Rejection, StoredLocation,
 };
@@ -171,7 +171,8 @@ impl MessageLog {
         mut batch: MessageBatch,
         log: &impl MessageSubmitter,
     ) -> Result<Vec<SendResult>, ChangeError> {
-        self.ensure_topic(&batch.topic, route::AUTO_QUEUES).await?;
+        self.ensure_topic(&batch.topic, batch.queues_if_created)
+            .await?;
         let mut destination = self.write_settings(&batch.topic)?;
         if destination.write_queues == 0 || batch.queue_max >= Some(destination.open_queues) {
             destination = Box::pin(self.redirect_to_open_queues(&mut batch)).await?;

@@ -30,15 +30,23 @@ impl UnreadableIndexes {
     }
 }
 
-/// Returns the queues of the topic from which `pop` may take messages. The first one varies, so
-/// that no queue is starved.
+/// Returns the queues of the topic from which `pop` may take messages. Without priorities, the
+/// first one varies, so that no queue is starved.
 pub(super) fn rotated_queues(state: &Broker, pop: &Pop) -> impl Iterator<Item = u32> + use<> {
     let topic = state.topic(&pop.topic);
     let count = topic.map_or(1, |topic| topic.config.read_queues.max(1));
     // The log index is hashed because it may advance by a multiple of the queue count between pops.
     let start = crc32fast::hash(&state.last_applied_index().to_le_bytes()) % count;
     let rotation_len = if pop.queue.is_some() { 0 } else { count };
-    let rotated = (start..start + rotation_len).map(move |number| number % count);
+    let follows_priorities = state.follows_priorities(pop);
+
+    let rotated = (0..rotation_len).map(move |step| {
+        if follows_priorities {
+            count - 1 - step
+        } else {
+            (start + step) % count
+        }
+    });
     pop.queue.into_iter().chain(rotated)
 }
 

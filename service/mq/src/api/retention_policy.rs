@@ -3,22 +3,37 @@
 
 use diwan_service_role::ClusterView;
 
-use crate::state::RetentionRule;
+use crate::state::{RetentionRule, UnusedRule};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RetentionPolicy {
     pub(super) rule: RetentionRule,
     /// Disk usage above which consumed messages are deleted early.
     pub(super) disk_percent: u64,
+    /// The time after which an unused subscription stops keeping messages, if it ever does.
+    pub(super) release_after_ms: Option<u64>,
 }
 
 impl RetentionPolicy {
+    pub(super) fn unused_rule(self, includes_offline_groups: bool) -> Option<UnusedRule> {
+        self.release_after_ms.map(|after_ms| UnusedRule {
+            after_ms,
+            includes_offline_groups,
+        })
+    }
+
     /// Returns `None` if the settings of a member are unknown.
     pub(super) fn from_members(members: &[String], view: &ClusterView) -> Option<Self> {
         let largest = |key| view.setting_values::<u64>(members, key)?.into_iter().max();
         let switches = |key| view.setting_values::<bool>(members, key);
 
+        // Members of earlier releases do not have these settings.
+        let releases = switches("mq.release_unused_subscriptions");
+        let release_after_hours = largest("mq.unused_subscription_hours")
+            .filter(|_| releases.is_some_and(|values| !values.contains(&false)));
+
         Some(Self {
+            release_after_ms: release_after_hours.map(|hours| hours.saturating_mul(3_600_000)),
             rule: RetentionRule {
                 keep_ms: largest("mq.keep_hours")?.saturating_mul(3_600_000),
                 even_unconsumed: !switches("mq.drop_unconsumed")?.contains(&false),
@@ -62,6 +77,7 @@ mod tests {
         assert_eq!(policy.rule.keep_ms, 2160 * 3_600_000);
         assert!(!policy.rule.even_unconsumed && policy.rule.keeps_unread);
         assert_eq!(policy.disk_percent, 90);
+        assert_eq!(policy.release_after_ms, None);
 
         assert!(RetentionPolicy::from_members(&members, &view).is_none());
     }

@@ -3,7 +3,7 @@
 use std::io;
 
 use diwan_wire_rocketmq::codes::request as code;
-use diwan_wire_rocketmq::{Command, OffsetId, key};
+use diwan_wire_rocketmq::{Command, OffsetId, key, sys_flag};
 use tokio::sync::mpsc;
 
 use super::clients::ClientLink;
@@ -47,9 +47,14 @@ async fn check_half_message(messages: &MessageLog, position: Position) -> io::Re
     let Some(half) = messages.state().lock().half_message(position).cloned() else {
         return Ok(false);
     };
-    let Some(message) = messages.read_at_position(position, true).await? else {
+    let Some(mut message) = messages.read_at_position(position, true).await? else {
         return Ok(false);
     };
+    let check_number = half.checks + 1;
+    message
+        .properties
+        .set(key::CHECK_TIMES, check_number.to_string());
+    message.sys_flag &= !sys_flag::TRANSACTION;
 
     // Any client can join a producer group, but a check reveals the message.
     let group = message
@@ -103,6 +108,6 @@ fn send_check(messages: &MessageLog, producer: &ClientLink, message: &DeliveredM
     command.fields.add("offsetMsgId", offset_id);
 
     let mut body = Vec::new();
-    message.write_remoting(messages.store_host(), &mut body);
+    messages.write_remoting(message, &mut body);
     producer.push(command, body.into())
 }

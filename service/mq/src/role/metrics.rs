@@ -9,7 +9,7 @@ use diwan_core_cold::ColdSort as _;
 use diwan_core_metrics::Readings;
 
 use crate::api::{Lag, MessageLog};
-use crate::state::{Name, Totals};
+use crate::state::{Name, Totals, dead_letter_topic};
 
 /// Extracts a gauge's value from a consumer group's lag.
 type LagExtractor = fn(&Lag) -> u64;
@@ -25,6 +25,7 @@ pub(crate) async fn collect_readings(logs: &[MessageLog], readings: &Readings) {
     collect_loss_readings(logs, readings);
     collect_segment_errors(logs, readings);
     collect_topic_readings(logs, readings);
+    collect_group_readings(logs, readings);
     collect_lag_readings(logs, readings).await;
 }
 
@@ -281,6 +282,30 @@ fn collect_segment_errors(logs: &[MessageLog], readings: &Readings) {
             &[("kind", kind)],
             count as f64,
         );
+    }
+}
+
+/// Reports the dead letters and the findings of each consumer group.
+fn collect_group_readings(logs: &[MessageLog], readings: &Readings) {
+    // A group without dead letters has a series too, so that its first one shows as an increase.
+    let mut dead_letters = BTreeMap::<Name, u64>::new();
+    for log in logs {
+        let state = log.state().lock().frozen_view();
+        for (name, _) in state.groups() {
+            let count = state.queue_end(&dead_letter_topic(name), 0);
+            *dead_letters.entry(name.clone()).or_default() += count;
+        }
+    }
+    for (group, count) in dead_letters {
+        let help = "Messages that have entered the dead-letter topic of a consumer group";
+        let labels = [("consumer_group", &*group)];
+        readings.add("diwan_mq_dead_letters_total", help, &labels, count as f64);
+    }
+
+    for ((group, kind), count) in logs.iter().flat_map(MessageLog::finding_counts) {
+        let help = "Findings in the diagnosis of a consumer group, as seen by the leader";
+        let labels = [("consumer_group", &*group), ("kind", kind.name())];
+        readings.add("diwan_mq_group_findings", help, &labels, count as f64);
     }
 }
 

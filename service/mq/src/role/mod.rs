@@ -54,6 +54,8 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         "keep_hours",
         "drop_unconsumed",
         "keep_unread",
+        "unused_subscription_hours",
+        "release_unused_subscriptions",
         "disk_percent",
         "tier",
         "tier_grace_hours",
@@ -139,6 +141,10 @@ role_section! { mq: Config {
     drop_unconsumed: bool = false,
     /// keep expired messages that no group reads, including dead letters
     keep_unread: bool = false,
+    /// time in hours after which a subscription that no consumer names is reported as unused
+    unused_subscription_hours: u64 = 72,
+    /// let messages expire even if an unused subscription has not consumed them
+    release_unused_subscriptions: bool = false,
     /// no effect; every send is stored, including a producer's retry
     send_once: bool = true,
     /// file with one access key per line: the key, its secret and its permissions
@@ -176,6 +182,12 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         "mq.tier_grace_hours",
         table.tier_grace_hours,
         0,
+        24 * 36_500,
+    )?;
+    check_in_range(
+        "mq.unused_subscription_hours",
+        table.unused_subscription_hours,
+        1,
         24 * 36_500,
     )?;
     check_in_range("mq.disk_percent", table.disk_percent, 1, 100)?;
@@ -274,7 +286,7 @@ impl Role for QueueRole {
 
             MessageLog::link_logs(&started_logs);
             if let Some(first) = started_logs.first().cloned() {
-                first.start_routing_tasks();
+                first.start_group_tasks();
                 node.cluster.serve(
                     MEMBERS_CLASS,
                     Box::new(move |request, reply| reply(first.handle_members_request(&request))),
@@ -376,6 +388,7 @@ impl QueueRole {
             delay_levels: self.delay_levels.clone(),
             creates_topics: table.create_topics,
             keep: Duration::from_secs(3_600 * table.keep_hours),
+            unused_subscription_after: Duration::from_secs(3_600 * table.unused_subscription_hours),
             replay_bytes_per_second: table.replay_bytes_per_second.try_into().ok(),
             data: data.to_owned(),
             disk_percent: table.disk_percent,
@@ -481,7 +494,8 @@ impl Running for RunningQueue {
     fn problems(&self) -> Vec<String> {
         let is_full = self.0.iter().any(MessageLog::is_majority_low_on_disk);
         let problem = "the queue rejects sends, because most nodes have less free disk space than \
-                       mq.reserve_mb; free some space, and sends resume automatically";
+                       mq.reserve_mb; free some space, and sends resume automatically; \
+                       `diwan mq group list` shows the groups whose lag keeps messages on the disk";
         Vec::from_iter(is_full.then(|| problem.to_owned()))
     }
 

@@ -6,7 +6,7 @@ use diwan_storage_service_host::Output;
 
 use super::broker::Broker;
 use super::clock::DualClockTime;
-use super::command::{Command, CommandResult, Event, Receipt, Rejection};
+use super::command::{Command, CommandResult, Event, Receipt, Rejection, ResetReached};
 use super::configure::too_many_groups;
 use super::group::{Group, GroupConfig};
 use super::position::{Name, Position};
@@ -55,14 +55,29 @@ impl Broker {
             Command::DeleteGroup(name) => self.delete_group(name),
             Command::DeleteGroupKeepingOffsets(name) => self.delete_group_keeping_offsets(name),
 
+            // Subscriptions.
+            Command::Named { group, topics } => self.record_named(&group, &topics, now.timeout_ms),
+            Command::Skipped {
+                group,
+                topic,
+                queue,
+                offsets,
+            } => self.record_skipped((&group, topic, queue), offsets),
+            Command::Unsubscribe { group, topic } => self.unsubscribe(group, &topic),
+
             // Pull consumers.
-            Command::Consumed { group, offsets } => self.commit_offsets(&group, offsets),
-            Command::Reset { group, offsets } => self.reset_offsets(group, offsets, output),
+            Command::Consumed { group, offsets } => {
+                self.commit_offsets(&group, offsets, now.timeout_ms)
+            }
+            Command::Reset { group, offsets } => {
+                self.reset_offsets(group, offsets, now.timeout_ms, output)
+            }
             Command::ResetKnown {
                 group,
                 topic,
                 queue,
             } => self.confirm_reset(&group, &topic, queue),
+            Command::ResetReached(reached) => self.finish_reset(reached),
             Command::Lock {
                 group,
                 client,
@@ -125,11 +140,13 @@ impl Broker {
                 rule,
                 horizon_ms,
                 keep_ms_max,
+                unused,
                 from,
             } => {
                 let batch = ExpiryBatch {
                     horizon_ms,
                     keep_ms_max,
+                    unused,
                     from,
                 };
                 self.expire_messages(now_ms, rule, Some(batch))
@@ -175,15 +192,25 @@ impl Broker {
         &mut self,
         name: Name,
         offsets: Vec<(Name, u32, u64)>,
+        timeout_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
         let offsets = self.retain_existing_queues(offsets);
+        let has_version_7 = self.has_version_7();
         let Some(group) = self.group_mut(&name) else {
             return too_many_groups();
         };
 
         for (topic, queue, offset) in offsets {
-            group.progress_mut(&topic, queue).reset(offset);
+            let progress = group.progress_mut(&topic, queue);
+            let had_offset = progress.offset.is_some();
+            progress.reset(offset);
+
+            if has_version_7 {
+                progress.is_uncommitted |= !had_offset;
+                progress.advanced_ms = timeout_ms;
+                group.record_use(&topic, timeout_ms);
+            }
         }
 
         output.event(Event::Reset(name));
@@ -198,6 +225,26 @@ impl Broker {
             group.progress_mut(topic, queue).reset = None;
         }
         CommandResult::Done
+    }
+
+    /// Lets the group's commits count again, except those that a reset has skipped.
+    fn finish_reset(&mut self, reached: ResetReached) -> CommandResult {
+        let end = self.queue_end(&reached.topic, reached.queue);
+        let key = (reached.topic, reached.queue);
+
+        self.modify_group(&reached.group, |group| {
+            let progress = group.progress.get_mut(&key);
+            let Some(progress) = progress.filter(|it| it.reset == Some(reached.offset)) else {
+                return;
+            };
+            progress.reset = None;
+            progress.claimed_from = reached.offset.min(end);
+
+            // No consumer would advance this offset, so it would keep the messages forever.
+            if reached.is_broadcasting && progress.is_uncommitted {
+                group.progress.remove(&key);
+            }
+        })
     }
 
     /// Locks queues for `client` for `lock_ms` milliseconds, and returns those that it now holds.

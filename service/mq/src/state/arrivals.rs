@@ -48,6 +48,13 @@ impl LateArrivals {
         first.map(|(offset, _)| *offset)
     }
 
+    /// Returns the time of the mark that covers `offset`.
+    pub(super) fn time_at(&self, topic: &Name, queue: u32, offset: u64) -> Option<u64> {
+        let marks = self.0.get(&(topic.clone(), queue))?;
+        let count = marks.partition_point(|(first, _)| *first <= offset);
+        marks.get(count.checked_sub(1)?).map(|(_, ms)| *ms)
+    }
+
     /// Discards the marks that are obsolete now that the queue starts at `first`.
     pub(super) fn trim(&mut self, topic: &Name, queue: u32, first: u64) {
         if let Some(marks) = self.0.get_mut(&(topic.clone(), queue)) {

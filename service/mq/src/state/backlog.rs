@@ -17,10 +17,33 @@ pub struct Backlog<'a> {
 }
 
 impl Backlog<'_> {
-    /// Returns the number of messages after the group's offset.
+    /// Returns the offset of the first retained message that the group still needs.
+    pub fn first_needed(&self) -> Option<u64> {
+        let needed = self.progress.and_then(ConsumerProgress::first_needed);
+        Some(needed.or(self.offset)?.max(self.queue.first_offset()))
+    }
+
+    /// Returns the number of retained messages that the group still needs.
     pub fn lag(&self) -> u64 {
-        self.offset
+        self.first_needed()
             .map_or(0, |offset| self.queue.next_offset().saturating_sub(offset))
+    }
+
+    /// Returns the estimated size of those messages. This scans the index, so call it on a frozen
+    /// state.
+    pub fn bytes(&self) -> u64 {
+        let Some(first) = self.first_needed() else {
+            return 0;
+        };
+
+        let runs = self.queue.runs().filter(|run| run.end > first);
+        let sealed = runs.map(|run| {
+            let late_bytes: u64 = run.late.iter().map(|(_, bytes)| bytes).sum();
+            (run.bytes + late_bytes) * (run.end - run.start.max(first)) / (run.end - run.start)
+        });
+        let unsealed = self.queue.unsealed_from(first);
+        let unsealed = unsealed.map(|(_, record)| u64::from(record.bytes));
+        sealed.chain(unsealed).sum()
     }
 
     /// Returns the number of delivered but unacknowledged messages.

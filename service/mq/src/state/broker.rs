@@ -55,7 +55,13 @@ use super::{entry, result, snapshot};
 /// - a deleted group can leave its offsets behind.
 ///
 /// From version 6 on, a change of a topic or group can depend on its current configuration.
-pub const VERSION: u32 = 6;
+///
+/// From version 7 on:
+/// - a group records when each subscription was last used, and retention can ignore unused ones;
+/// - commits from before a reset are ignored also after the reset has reached a consumer;
+/// - a retry records the delay level that its consumer has requested;
+/// - a pop from a priority topic starts at the highest queue.
+pub const VERSION: u32 = 7;
 /// Maximum number of delayed and half messages together. Further ones are rejected.
 pub(super) const PENDING_MESSAGES_MAX: usize = 10_000_000;
 
@@ -128,7 +134,7 @@ pub struct Totals {
     pub rolled_back: u64,
     /// Number of messages deleted before a consumer group had consumed them.
     pub lost: u64,
-    /// Number of expired messages deleted from queues in which no group has an offset.
+    /// Number of expired messages deleted from queues in which no group has an offset that counts.
     #[serde(default)]
     pub unread: u64,
 }
@@ -177,6 +183,9 @@ pub struct MessageCopy {
     pub times: u32,
     /// Whether this is a dead letter rather than a retry.
     pub is_dead: bool,
+    /// See [`SendBack::level`](super::SendBack::level).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub level: u16,
 }
 
 impl Broker {
@@ -198,6 +207,11 @@ impl Broker {
     /// Returns true once the log has reached version 6. See [`VERSION`].
     pub fn has_version_6(&self) -> bool {
         self.head.clock.version >= 6
+    }
+
+    /// Returns true once the log has reached version 7. See [`VERSION`].
+    pub fn has_version_7(&self) -> bool {
+        self.head.clock.version >= 7
     }
 
     /// Returns a read-only view that can be scanned without the state lock. The cost does not
@@ -255,6 +269,12 @@ impl Broker {
     /// queue at or after `from_ms`.
     pub fn first_late_since(&self, topic: &Name, queue: u32, from_ms: u64) -> Option<u64> {
         self.head.late.first_since(topic, queue, from_ms)
+    }
+
+    /// Returns the time at which a transactional message, a retry or a dead letter entered its queue.
+    /// It may be too late by one second, or by 1 % of the message's age.
+    pub fn late_arrival_ms(&self, topic: &Name, queue: u32, offset: u64) -> Option<u64> {
+        self.head.late.time_at(topic, queue, offset)
     }
 
     /// Returns the topic with this name.

@@ -11,6 +11,7 @@ use super::position::{Name, Position};
 use super::queue::IndexRecord;
 use super::retention::RetentionRule;
 use super::sealing::TieredObject;
+use super::subscriptions::UnusedRule;
 use super::topic::TopicConfig;
 use super::transactions::CheckSchedule;
 
@@ -70,6 +71,20 @@ pub enum Command {
         topic: Name,
         queue: u32,
     },
+    /// Replaces `ResetKnown` from log version 7 on. It has no effect after another reset.
+    ResetReached(ResetReached),
+    /// Records that a group's connected consumers subscribe to these topics. The group's other
+    /// subscriptions count as used now if they have no recorded use. Added in log version 7.
+    Named { group: Name, topics: Vec<Name> },
+    /// Records messages that a pull consumer's filter has passed over. Added in log version 7.
+    Skipped {
+        group: Name,
+        topic: Name,
+        queue: u32,
+        offsets: Range<u64>,
+    },
+    /// Deletes a group's offsets in one topic. Added in log version 7.
+    Unsubscribe { group: Name, topic: Name },
     /// Locks queues for exclusive use by one consumer of a group, or unlocks them.
     Lock {
         group: Name,
@@ -179,6 +194,9 @@ pub enum Command {
         /// log version 5.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         keep_ms_max: Option<u64>,
+        /// The subscriptions that do not keep messages. Added in log version 7.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        unused: Option<UnusedRule>,
         /// The topic and queue at which to resume, or `None` to start with the first queue.
         from: Option<(Name, u32)>,
     },
@@ -279,6 +297,18 @@ pub struct DeduplicationKey {
     pub body_crc: u32,
 }
 
+/// The confirmation that a pull consumer has continued after an offset reset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResetReached {
+    pub group: Name,
+    pub topic: Name,
+    pub queue: u32,
+    /// The offset that the reset has set.
+    pub offset: u64,
+    /// Whether the consumer keeps its offsets itself, and will therefore never commit one.
+    pub is_broadcasting: bool,
+}
+
 /// A request to retry a message later or to make it a dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SendBack {
@@ -291,6 +321,9 @@ pub struct SendBack {
     pub id: u32,
     /// Delay before the retry, in milliseconds. `None` makes the message a dead letter.
     pub after_ms: Option<u64>,
+    /// The delay level that the consumer has requested, or 0. Added in log version 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub level: u16,
     /// Maximum number of retries before the message becomes a dead letter.
     pub times_max: u32,
     /// The size of the message in the log, or 0 if it is unknown.
@@ -550,7 +583,15 @@ impl Command {
                 pop.is_ordered = false;
                 pop.id = 0;
             }
-            Self::ExpireBatch { keep_ms_max, .. } if version < 5 => *keep_ms_max = None,
+            Self::Back(back) if version < 7 => back.level = 0,
+            Self::ExpireBatch {
+                keep_ms_max,
+                unused,
+                ..
+            } => {
+                *keep_ms_max = keep_ms_max.filter(|_| version >= 5);
+                *unused = unused.filter(|_| version >= 7);
+            }
             _ => {}
         }
         self
@@ -558,6 +599,10 @@ impl Command {
 
     fn minimum_version(&self) -> u32 {
         match self {
+            Self::ResetReached(_)
+            | Self::Named { .. }
+            | Self::Skipped { .. }
+            | Self::Unsubscribe { .. } => 7,
             Self::TopicIf(..) | Self::GroupIf(..) => 6,
             Self::DeleteGroupKeepingOffsets(_)
             | Self::Checked(_)

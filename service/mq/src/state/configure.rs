@@ -204,7 +204,7 @@ impl Broker {
             self.matching_group_names(|group| group.all_progress().any(|(topic, ..)| topic == name))
         {
             if let Some(group) = self.group_mut(&group) {
-                group.progress.retain(|(topic, _), _| topic != name);
+                group.forget_topic(name);
             }
         }
 

@@ -10,16 +10,20 @@ use super::command::{
     CommandResult, Event, FilterSelection, Pop, Receipt, Rejection, Release, SendBack,
 };
 use super::configure::too_many_groups;
+use super::group::{Group, GroupConfig};
 use super::pop::{PopAccumulator, PopSource};
 use super::position::{Name, Position, PositionTarget, retry_topic};
 use super::queue::{IndexRecord, Queue};
+use super::topic::PRIORITY;
 
 impl Broker {
     pub(super) fn commit_offsets(
         &mut self,
         name: &Name,
         offsets: Vec<(Name, u32, u64)>,
+        timeout_ms: u64,
     ) -> CommandResult {
+        let has_version_7 = self.has_version_7();
         let retries = retry_topic(name);
         let mut offsets = self.retain_existing_queues(offsets);
         if self.has_version_4() {
@@ -36,7 +40,16 @@ impl Broker {
             return too_many_groups();
         };
         for (topic, queue, offset) in &offsets {
-            group.progress_mut(topic, *queue).commit_offset(*offset);
+            let progress = group.progress_mut(topic, *queue);
+            let previous = progress.offset;
+            progress.commit_offset(*offset);
+
+            if has_version_7 {
+                if progress.offset != previous {
+                    progress.advanced_ms = timeout_ms;
+                }
+                group.record_use(topic, timeout_ms);
+            }
         }
 
         // Only the owning group reads a retry topic, so consumed retries can be deleted
@@ -62,8 +75,24 @@ impl Broker {
         }
     }
 
-    /// Assigns messages of a topic to a consumer. The group's due retries come first, whichever
-    /// topic they were sent to.
+    /// Returns whether a pop visits the queues from the highest to the lowest, and the retries last.
+    ///
+    /// Source:
+    /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/PopMessageProcessor.java
+    pub fn follows_priorities(&self, pop: &Pop) -> bool {
+        let topic = self.topic(&pop.topic).filter(|_| self.has_version_7());
+        let applies_to =
+            |group: &GroupConfig| !group.is_ordered && pop.id % 100 < group.priority_percent();
+
+        topic.is_some_and(|topic| topic.config.message_type() == PRIORITY)
+            && !pop.is_ordered
+            && self
+                .group(&pop.group)
+                .is_none_or(|group| applies_to(&group.config))
+    }
+
+    /// Assigns messages of a topic to a consumer. Without priorities, the group's due retries come
+    /// first, whichever topic they were sent to.
     pub(super) fn pop_messages(
         &mut self,
         pop: &Pop,
@@ -92,6 +121,8 @@ impl Broker {
 
         let now = self.dual_clock_time(now_ms);
         let has_version_3 = self.has_version_3();
+        let has_version_7 = self.has_version_7();
+        let follows_priorities = self.follows_priorities(pop);
         let mut popped = PopAccumulator {
             receipts: self.head.receipts,
             ..PopAccumulator::default()
@@ -102,25 +133,32 @@ impl Broker {
         };
         group.popped_ms = now.timeout_ms;
 
-        // Retries have passed the filter before, so they are popped without one.
-        if let Some(queue) = retry_source.as_ref().and_then(|topic| topic.queue(0))
-            && pop.topic != retries
-        {
+        let pop_retries = |group: &mut Group, popped: &mut PopAccumulator| {
+            let queue = retry_source.as_ref().and_then(|topic| topic.queue(0));
+            let Some(queue) = queue.filter(|_| pop.topic != retries) else {
+                return;
+            };
+            // Retries have passed the filter before, so they are popped without one.
             let pop = Pop {
                 topic: retries.clone(),
                 tags: Vec::new(),
                 ..pop.clone()
             };
+
+            let earlier_count = popped.deliveries.len();
             let source = PopSource::new(0, queue, None);
-            group.pop_from_queue(&pop, source, &retry_count, now, has_version_3, &mut popped);
-            popped
-                .deliveries
-                .iter_mut()
-                .for_each(|delivery| delivery.is_retry = true);
+            group.pop_from_queue(&pop, source, &retry_count, now, has_version_3, popped);
+            for delivery in &mut popped.deliveries[earlier_count..] {
+                delivery.is_retry = true;
+            }
+        };
+        if !follows_priorities {
+            pop_retries(group, &mut popped);
         }
 
         let queues = match pop.queue {
             Some(queue) => queue..queue.saturating_add(1),
+            None if follows_priorities => 0..queue_count,
             // Rotate the starting queue, so that no queue is starved.
             None => {
                 let start = (popped.receipts % u64::from(queue_count)) as u32;
@@ -131,6 +169,8 @@ impl Broker {
         for number in queues {
             let number = if pop.queue.is_some() {
                 number
+            } else if follows_priorities {
+                queue_count - 1 - number
             } else {
                 number % queue_count
             };
@@ -148,6 +188,13 @@ impl Broker {
 
             let source = PopSource::new(number, queue, selections);
             group.pop_from_queue(pop, source, &retry_count, now, has_version_3, &mut popped);
+        }
+
+        if follows_priorities {
+            pop_retries(group, &mut popped);
+        }
+        if has_version_7 {
+            group.record_use(&pop.topic, now.timeout_ms);
         }
 
         self.head.receipts = popped.receipts;
@@ -205,6 +252,7 @@ impl Broker {
             tag: record.tag,
             id: record.id,
             after_ms: None,
+            level: 0,
             times_max: 0,
             bytes: record.bytes,
             from: None,
@@ -308,6 +356,7 @@ impl Broker {
                 tag: record.tag,
                 id: record.id,
                 after_ms: Some(until_ms.saturating_sub(timeout_ms)),
+                level: 0,
                 times_max: retries_max,
                 bytes: record.bytes,
                 from: None,

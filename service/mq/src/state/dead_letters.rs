@@ -65,6 +65,7 @@ impl Broker {
                 tag: record.tag,
                 id: record.id,
                 after_ms: Some(0),
+                level: 0,
                 times_max: u32::MAX,
                 bytes: record.bytes,
                 from: None,

@@ -3,13 +3,20 @@
 //! All deadlines are on the timeout clock. See [`super::Broker::timeout_ms`].
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{Attributes, Rejection};
+use super::command::{Attributes, Rejection, is_default};
 use super::in_flight::PopState;
 use super::position::Name;
 use super::queue::Queue;
+
+/// The attribute with the percentage of a group's pops that follow the priorities.
+///
+/// Source:
+/// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/SubscriptionGroupAttributes.java
+pub const PRIORITY_FACTOR_ATTRIBUTE: &str = "priority.factor";
 
 /// Configuration of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +48,12 @@ impl GroupConfig {
             attributes: Attributes::new(),
         }
     }
+
+    /// Returns the value of [`PRIORITY_FACTOR_ATTRIBUTE`].
+    pub(super) fn priority_percent(&self) -> u64 {
+        let factor = self.attributes.get(PRIORITY_FACTOR_ATTRIBUTE);
+        factor.and_then(|text| text.parse().ok()).unwrap_or(100)
+    }
 }
 
 /// A consumer group: its configuration and its progress in each queue.
@@ -53,6 +66,12 @@ pub struct Group {
     /// Time of the group's last pop, in milliseconds on the timeout clock.
     #[serde(default)]
     pub popped_ms: u64,
+    /// Time at which a consumer has last named each topic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) named_ms: BTreeMap<Name, u64>,
+    /// Time at which a node has last reported a consumer of the group.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub active_ms: u64,
 }
 
 /// A consumer group's progress in one queue.
@@ -62,8 +81,8 @@ pub struct ConsumerProgress {
     pub offset: Option<u64>,
     /// Offset of a reset that no consumer has acknowledged yet.
     pub reset: Option<u64>,
-    /// Offset at which a pull consumer took over the queue. Commits of lower offsets are stale and
-    /// are ignored.
+    /// Offset at which a pull consumer took over the queue, or continued after a reset. Commits of
+    /// lower offsets are stale and are ignored.
     #[serde(default)]
     pub(super) claimed_from: u64,
     /// Client ID of the consumer that has locked the queue, and the lock's deadline.
@@ -75,6 +94,15 @@ pub struct ConsumerProgress {
     /// queue.
     #[serde(default)]
     pub claimed_until_ms: u64,
+    /// Time at which a commit or a reset has last changed the offset.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub advanced_ms: u64,
+    /// Messages that the consumer's filter has passed over. Lite pull consumers do not commit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) skipped: Option<Range<u64>>,
+    /// Whether the offset is from a reset, and no consumer has ever committed one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_uncommitted: bool,
 }
 
 impl Group {
@@ -83,6 +111,8 @@ impl Group {
             config,
             progress: BTreeMap::new(),
             popped_ms: 0,
+            named_ms: BTreeMap::new(),
+            active_ms: 0,
         }
     }
 
@@ -135,6 +165,13 @@ pub fn start_offset_for_new_group(queue: &Queue, now_ms: u64) -> u64 {
 }
 
 impl ConsumerProgress {
+    /// Returns the offset of the first message that the group still needs.
+    pub fn first_needed(&self) -> Option<u64> {
+        let offset = self.offset?;
+        let skipped = self.skipped.as_ref().filter(|it| it.contains(&offset));
+        Some(skipped.map_or(offset, |skipped| skipped.end))
+    }
+
     /// Returns the client ID of the consumer that currently holds the queue's lock.
     pub fn lock_owner(&self, now_ms: u64) -> Option<&str> {
         let lock = self.lock.as_ref().filter(|(_, until)| *until > now_ms);
@@ -162,6 +199,7 @@ impl ConsumerProgress {
 
     /// Commits a pull consumer's offset, unless it is stale or a reset is pending.
     pub(super) fn commit_offset(&mut self, offset: u64) {
+        self.is_uncommitted = false;
         if offset < self.claimed_from {
             return;
         }
@@ -183,6 +221,7 @@ impl ConsumerProgress {
         self.reset = Some(offset);
         self.claimed_from = 0;
         self.handed = None;
+        self.skipped = None;
     }
 }
 

@@ -273,6 +273,7 @@ impl Broker {
             // A dead letter is not retried, so the last attempt adds no retry.
             times: if is_dead { times - 1 } else { times },
             is_dead,
+            level: back.level,
         };
         self.copies.insert(number, copy);
 

@@ -30,6 +30,7 @@ mod sealing;
 mod shared_map;
 mod snapshot;
 mod store_times;
+mod subscriptions;
 mod thinning;
 mod timers;
 mod topic;
@@ -40,11 +41,13 @@ pub use broker::{Broker, MessageCopy, PendingMessage, Totals, VERSION};
 pub use command::{
     Addresses, Append, Attributes, Command, CommandResult, DeduplicationKey, Delivery,
     DeliveryTime, Event, FilterSelection, Pop, Postpone, Put, Receipt, RecordLoad, Rejection,
-    Release, SendBack, StoredLocation,
+    Release, ResetReached, SendBack, StoredLocation,
 };
 pub use entry::StoredMessage;
 pub(crate) use entry::{message_parts, part_at, part_checksums};
-pub use group::{ConsumerProgress, Group, GroupConfig, start_offset_for_new_group};
+pub use group::{
+    ConsumerProgress, Group, GroupConfig, PRIORITY_FACTOR_ATTRIBUTE, start_offset_for_new_group,
+};
 pub use new_messages::{EncodedMessages, NewMessage};
 pub use position::{
     Name, Position, PositionTarget, checksum, dead_letter_topic, key_checksum, retry_topic,
@@ -57,5 +60,8 @@ pub use sealing::{
     MessageLocation, RecordLookup, RunRecords, Segment, TieredObject, UnwrittenRuns,
 };
 pub(crate) use snapshot::{read as read_snapshot, write as write_snapshot};
-pub use topic::{QUEUES_MAX, READABLE, RETENTION_ATTRIBUTE, Topic, TopicConfig, WRITABLE};
+pub use subscriptions::UnusedRule;
+pub use topic::{
+    PRIORITY, QUEUES_MAX, READABLE, RETENTION_ATTRIBUTE, Topic, TopicConfig, WRITABLE,
+};
 pub use transactions::{CheckSchedule, HalfMessageState, UNDECIDED_TOPIC};

@@ -103,6 +103,8 @@ impl ConsumerProgress {
         now: DualClockTime,
         has_version_3: bool,
     ) -> &mut PopState {
+        self.is_uncommitted = false;
+        self.skipped = None;
         if let Some(reset) = self.reset.take() {
             self.offset = Some(reset);
             self.handed = None;
@@ -417,7 +419,7 @@ impl Group {
     }
 
     /// Returns whether a queue's next messages wait until the previous ones are acknowledged.
-    pub(super) fn is_ordered_in(&self, topic: &str, number: u32) -> bool {
+    pub fn is_ordered_in(&self, topic: &str, number: u32) -> bool {
         let pop_state = || self.progress(topic, number)?.handed.as_ref();
         self.config.is_ordered || pop_state().is_some_and(|pop_state| pop_state.is_ordered)
     }

@@ -28,6 +28,8 @@ impl Broker {
 
         for (name, group) in self.groups.clone().iter() {
             let mut group = Arc::clone(group);
+            // The consumers could not name their subscriptions between the backup and the restore.
+            Arc::make_mut(&mut group).named_ms.clear();
             for ((topic, number), progress) in &mut Arc::make_mut(&mut group).progress {
                 // Pop consumers hold no offset of their own, so they need no reset.
                 if let Some(offset) = progress.offset.filter(|_| !progress.has_pop_state()) {
@@ -41,7 +43,8 @@ impl Broker {
         CommandResult::Done
     }
 
-    pub(super) fn queue_end(&self, topic: &str, queue: u32) -> u64 {
+    /// Returns the offset that the next message of a queue gets, or 0 if there is no such queue.
+    pub fn queue_end(&self, topic: &str, queue: u32) -> u64 {
         let queue = self.topic(topic).and_then(|topic| topic.queue(queue));
         queue.map_or(0, |queue| queue.next_offset())
     }

@@ -12,6 +12,7 @@ use super::command::CommandResult;
 use super::deduplication::{DeduplicationWindow, WithdrawnMessages};
 use super::position::Name;
 use super::queue::Queue;
+use super::subscriptions::UnusedRule;
 use super::thinning::thin_marks;
 use super::topic::TopicConfig;
 
@@ -36,6 +37,7 @@ pub struct RetentionRule {
 pub(super) struct ExpiryBatch {
     pub(super) horizon_ms: u64,
     pub(super) keep_ms_max: Option<u64>,
+    pub(super) unused: Option<UnusedRule>,
     pub(super) from: Option<(Name, u32)>,
 }
 
@@ -70,6 +72,8 @@ impl Broker {
     ) -> CommandResult {
         let default_cutoff = self.cutoff_for(now_ms, rule.keep_ms);
         let keep_ms_max = batch.as_ref().and_then(|batch| batch.keep_ms_max);
+        let unused = batch.as_ref().and_then(|batch| batch.unused);
+        let unused = unused.map(|rule| (rule, self.timeout_ms(now_ms)));
         let mut budget = batch.as_ref().map_or(u64::MAX, |_| BATCH_VISITS);
 
         self.forget_old_times(now_ms, rule, batch.as_ref());
@@ -111,8 +115,14 @@ impl Broker {
                         > queue.first_offset()
                 {
                     let end = queue.first_offset().saturating_add(budget);
-                    let first =
-                        self.first_retained_offset((name, number, queue), rule, cutoff, end);
+                    let needed = self.lowest_needed_offset(name, number, unused);
+                    let first = self.first_retained_offset(
+                        (name, number, queue),
+                        needed,
+                        rule,
+                        cutoff,
+                        end,
+                    );
                     self.trim_queue(name, number, first);
                     // The budget ran out inside this queue, so it may have more expired messages.
                     if first == end {
@@ -193,10 +203,12 @@ impl Broker {
     }
 
     /// Returns the offset of the first message of a queue that does not expire, but at most `end`.
-    /// Messages that expire without having been consumed are counted.
+    /// Messages that expire without having been consumed are counted. `needed` is the first offset
+    /// that a group needs.
     fn first_retained_offset(
         &mut self,
         (name, number, queue): (&Name, u32, &Queue),
+        needed: Option<u64>,
         rule: RetentionRule,
         cutoff: ExpiryCutoff,
         end: u64,
@@ -215,7 +227,7 @@ impl Broker {
             end
         };
 
-        match self.lowest_committed_offset(name, number) {
+        match needed {
             // By default, the slowest group limits what is deleted.
             Some(committed_offset) if !rule.even_unconsumed => {
                 self.first_unexpired_offset(queue, cutoff_index, committed_offset.min(end))
@@ -285,11 +297,18 @@ impl Broker {
         first_unexpired.map_or(queue.next_offset(), |(offset, _)| offset)
     }
 
-    /// Returns the lowest committed offset among the groups that consume a queue, or `None` if no
-    /// group does.
-    fn lowest_committed_offset(&self, topic: &Name, queue: u32) -> Option<u64> {
-        let groups = self.groups.values();
-        let offsets = groups.filter_map(|group| group.progress(topic, queue)?.offset);
+    /// Returns the lowest offset that a group needs in a queue, or `None` if no group consumes it.
+    /// `unused` has the rule for the subscriptions that do not count, and the timeout clock's time.
+    fn lowest_needed_offset(
+        &self,
+        topic: &Name,
+        queue: u32,
+        unused: Option<(UnusedRule, u64)>,
+    ) -> Option<u64> {
+        let groups = self.groups.values().filter(|group| {
+            !unused.is_some_and(|(rule, now_ms)| group.is_released(topic, rule, now_ms))
+        });
+        let offsets = groups.filter_map(|group| group.progress(topic, queue)?.first_needed());
         // A retry topic belongs to its group even before the group has an offset in it, so treat
         // that case as offset 0.
         let owner = topic

@@ -16,6 +16,8 @@ pub const WRITABLE: u32 = 2;
 ///
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/TopicAttributes.java
 pub const RETENTION_ATTRIBUTE: &str = "reserve.time";
+/// The message type of a topic whose queue numbers are priorities.
+pub const PRIORITY: &str = "PRIORITY";
 
 /// Configuration of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,8 +32,8 @@ pub struct TopicConfig {
     /// RocketMQ's `order` flag, as set by the topic's creator.
     #[serde(default)]
     pub is_ordered: bool,
-    /// Topic attributes. `message.type` is one of NORMAL, FIFO, DELAY, TRANSACTION and MIXED.
-    /// `durability` is `quorum` or `async`. See also [`RETENTION_ATTRIBUTE`].
+    /// Topic attributes. `message.type` is one of NORMAL, FIFO, DELAY, TRANSACTION, PRIORITY and
+    /// MIXED. `durability` is `quorum` or `async`. See also [`RETENTION_ATTRIBUTE`].
     #[serde(default)]
     pub attributes: Attributes,
 }

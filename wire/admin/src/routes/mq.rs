@@ -44,6 +44,10 @@ routes! {
         "Delete a consumer group with its offsets",
         [.returns::<Empty>()];
 
+    DELETE_SUBSCRIPTION: Delete "/mq/v1/groups/{group}/topics/{topic}", Write(Queue),
+        "Delete the offsets of a group in one topic",
+        [.returns::<Empty>()];
+
     PREVIEW_RESET: Get "/mq/v1/groups/{group}/reset", Read(Queue),
         "Preview a reset of the offsets of a group",
         [.query::<ResetOffsets>().returns::<NewOffsets>()];

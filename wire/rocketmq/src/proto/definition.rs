@@ -156,6 +156,10 @@ pub struct SystemProperties {
     pub orphaned_transaction_recovery_duration: Option<Duration>,
     #[prost(message, optional, tag = "20")]
     pub dead_letter_queue: Option<DeadLetterQueue>,
+    #[prost(string, optional, tag = "21")]
+    pub lite_topic: Option<String>,
+    #[prost(int32, optional, tag = "22")]
+    pub priority: Option<i32>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use diwan_core_terminal::time::parse_time;
-use diwan_core_terminal::{ask_confirmation, columns, format_count};
+use diwan_core_terminal::{ask_confirmation, columns, format_count, replace_control_chars};
 use diwan_wire_admin::ListQuery;
 use diwan_wire_admin::mq::{
     ConsumerGroupDetails, ConsumerGroupList, DeadLetterList, DeadLetterSelection,
-    DeadLettersRemoved, DelayedList, NewOffsets, PutGroup, ResetOffsets,
+    DeadLettersRemoved, DelayedList, GroupFinding, NewOffsets, PutGroup, ResetOffsets,
 };
 
 use super::messages::format_message;
@@ -24,7 +24,7 @@ pub(super) struct GroupName {
 pub(super) enum Group {
     /// List consumer groups with their total lag
     List(Filter),
-    /// Show the offset and lag of a consumer group in each queue
+    /// Show the offset and lag of a consumer group in each queue, and diagnose its problems
     Get(GroupName),
     /// Create a consumer group, or change some of its settings
     Put {
@@ -42,6 +42,13 @@ pub(super) enum Group {
     },
     /// Delete a consumer group with its offsets
     Delete(GroupName),
+    /// Delete a consumer group's offsets in one topic, so that they no longer keep its messages
+    Unsubscribe {
+        /// Consumer group
+        group: String,
+        /// Topic name
+        topic: String,
+    },
 }
 
 impl Group {
@@ -77,16 +84,64 @@ impl Group {
                 .delete(&["groups", &group])
                 .print_confirmation(format!("Deleted group {group}.")),
 
-            Self::Get(name) => {
-                api.get(&["groups", &name.group])
-                    .print(|details: ConsumerGroupDetails| {
-                        columns!(for row in details.queues;
-                    "TOPIC" => row.topic, "BROKER" => row.broker, "QUEUE" => row.queue,
-                    "OFFSET" => row.offset, "MAX OFFSET" => row.next, "LAG" => row.lag,
-                    "UNACKNOWLEDGED" => row.unacknowledged, "OWNER" => row.owner)
-                    })
-            }
+            Self::Unsubscribe { group, topic } => api
+                .delete(&["groups", &group, "topics", &topic])
+                .print_confirmation(format!(
+                    "Deleted the offsets of group {group} in topic {topic}."
+                )),
+
+            Self::Get(name) => api.get(&["groups", &name.group]).print(format_group),
         }
+    }
+}
+
+fn format_group(details: ConsumerGroupDetails) -> String {
+    let mut text = columns!(for row in details.queues;
+        "TOPIC" => row.topic, "BROKER" => row.broker, "QUEUE" => row.queue,
+        "OFFSET" => row.offset, "MAX OFFSET" => row.next, "LAG" => row.lag,
+        "UNACKNOWLEDGED" => row.unacknowledged, "OWNER" => row.owner);
+
+    if details.lag_bytes > 0 {
+        text += &format!(
+            "\nThe unconsumed messages need {}.\n",
+            format_size(details.lag_bytes)
+        );
+    }
+    text.extend(details.findings.into_iter().map(format_finding));
+    text
+}
+
+fn format_finding(finding: GroupFinding) -> String {
+    let topic = finding.topic.map(|topic| format!("Topic {topic}: "));
+    let mut lines = vec![format!(
+        "! {}{}",
+        topic.unwrap_or_default(),
+        finding.problem
+    )];
+
+    lines.extend(
+        finding
+            .subjects
+            .iter()
+            .map(|subject| format!("    {subject}")),
+    );
+    lines.extend(
+        finding
+            .bytes
+            .map(|bytes| format!("    {}", format_size(bytes))),
+    );
+    lines.push(format!("  {}", finding.remedy));
+    lines.extend(finding.command.map(|command| format!("    {command}")));
+
+    let lines = lines.iter().map(|line| replace_control_chars(line) + "\n");
+    format!("\n{}", String::from_iter(lines))
+}
+
+fn format_size(bytes: u64) -> String {
+    if bytes < 1 << 20 {
+        format!("{} KiB", bytes.div_ceil(1 << 10))
+    } else {
+        format!("{} MiB", bytes >> 20)
     }
 }
 
@@ -99,6 +154,15 @@ pub(super) struct Reset {
     /// Consume again from this time, such as 2h (ago); by default the group skips to the end
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     from: Option<u64>,
+    /// Reset only this queue
+    #[arg(long, value_name = "N")]
+    queue: Option<u32>,
+    /// Broker of that queue, if the topic has several
+    #[arg(long, value_name = "NAME", requires = "queue")]
+    broker: Option<String>,
+    /// Continue at this offset of that queue
+    #[arg(long, value_name = "N", requires = "queue", conflicts_with = "from")]
+    offset: Option<u64>,
     /// Print the old and new offsets without changing them
     #[arg(long)]
     dry_run: bool,
@@ -114,6 +178,9 @@ impl Reset {
             group,
             topic,
             from,
+            queue,
+            broker,
+            offset,
             dry_run,
             yes,
         } = self;
@@ -121,6 +188,9 @@ impl Reset {
         let reset = ResetOffsets {
             topic,
             from_ms: from,
+            broker,
+            queue,
+            offset,
         };
 
         let summary = |verb: &str, list: &NewOffsets| {
@@ -141,13 +211,21 @@ impl Reset {
         };
 
         // A GET of the same route returns the new offsets without applying them.
-        let preview = api.get(&path).query(&reset);
+        let preview = || api.get(&path).query(&reset);
+        if queue.is_some() {
+            // A node of an earlier release would ignore the queue, and reset all of them.
+            let list: NewOffsets = preview().fetch()?;
+            if !matches!(&list.offsets[..], [row] if offset.is_none_or(|offset| offset == row.offset))
+            {
+                return Err("the node cannot reset a single queue; upgrade it first".into());
+            }
+        }
         if dry_run {
-            return preview.print(|list| format_offsets("Would reset", list));
+            return preview().print(|list| format_offsets("Would reset", list));
         }
 
         if !yes && std::io::IsTerminal::is_terminal(&std::io::stdin()) {
-            let list: NewOffsets = preview.fetch()?;
+            let list: NewOffsets = preview().fetch()?;
             let question = summary("About to reset", &list) + " Continue?";
             if list.skipped_and_repeated().0 > 0 && !ask_confirmation(&question)? {
                 return Err("cancelled; no offset was changed".into());

@@ -206,6 +206,7 @@ async fn remove_batch(
             tag: checksum(letter.tag().unwrap_or_default()),
             id: checksum(letter.properties.unique_id()),
             after_ms: Some(0),
+            level: 0,
             times_max: u32::MAX,
             bytes: letter.message.bytes,
             from: Some((topic.clone(), letter.queue, letter.offset)),

@@ -8,7 +8,7 @@ use diwan_core_auth::{Principal, Scope};
 use diwan_core_cold::ColdCollect as _;
 use diwan_wire_admin::mq::{
     ConsumerClient, ConsumerGroup, ConsumerGroupDetails, ConsumerGroupList, ConsumerGroupSettings,
-    GroupQuery, NewOffsets, PutGroup, QueueOffset, QueueProgress, ResetOffsets,
+    GroupQuery, PutGroup, QueueProgress,
 };
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Empty, ListQuery, SortOrder, content_version};
@@ -17,39 +17,45 @@ use diwan_wire_rocketmq::check_group;
 use super::dead_letters::count_dead_letters;
 use super::list_from_all_logs;
 use super::permissions::{readable_group, writable_group};
-use super::update::update_in_all_logs;
-use crate::api::{ChangeError, MessageLog, offsets};
+use super::update::update_in_logs;
+use crate::api::diagnosis::{Consumer, GroupActivity, live};
+use crate::api::{ChangeError, MessageLog};
 use crate::state::{Broker, Command, GroupConfig, Name, Rejection, Topic, retry_topic};
 
 const SORT_FIELDS: [&str; 3] = ["name", "lag", "dead"];
 
-/// Returns the consumers of a group that are connected to this node, by client ID.
-fn connected_consumers(messages: &MessageLog, group: &str) -> BTreeMap<String, ConsumerClient> {
-    let mut consumers = BTreeMap::new();
-    for log in messages.all_logs() {
-        let remoting = log.clients().consumers(group).into_iter();
-        let remoting = remoting.map(|(id, member)| {
-            let subscriptions = member.consumer.unwrap_or_default().subscriptions;
-            (id, member.link.peer, member.language, subscriptions)
-        });
-
-        let grpc = log.grpc_clients().consumers(group).into_iter();
-        let grpc = grpc.map(|it| (it.id, it.peer, "gRPC", it.subscriptions));
-
-        let clients = remoting.chain(grpc);
-        let clients = clients.map(|(id, peer, language, subscriptions)| ConsumerClient {
-            id,
-            address: peer.to_string(),
-            language: language.to_owned(),
-            subscriptions: subscriptions
-                .into_iter()
-                .map(|(topic, it)| (topic, it.expression.clone()))
-                .cold_collect(),
-        });
-
-        consumers.extend(clients.map(|client| (client.id.clone(), client)));
+/// Returns each consumer once, although it is connected to several nodes and logs. Two connections to
+/// one of those belong to different processes.
+fn distinct_clients(consumers: &[Consumer]) -> Vec<ConsumerClient> {
+    let mut by_server = BTreeMap::<(&str, &str), Vec<&Consumer>>::new();
+    for consumer in live(consumers) {
+        by_server
+            .entry((&consumer.id, &consumer.server))
+            .or_default()
+            .push(consumer);
     }
-    consumers
+
+    let mut by_id: BTreeMap<&str, Vec<&Consumer>> = consumers
+        .iter()
+        .map(|it| (&*it.id, vec![it]))
+        .cold_collect();
+    for ((id, _), connections) in by_server {
+        let known = by_id.entry(id).or_default();
+        if connections.len() >= known.len() {
+            *known = connections;
+        }
+    }
+
+    let clients = by_id
+        .into_values()
+        .flatten()
+        .map(|consumer| ConsumerClient {
+            id: consumer.id.clone(),
+            address: consumer.address.clone(),
+            language: consumer.language.clone(),
+            subscriptions: consumer.subscriptions.clone(),
+        });
+    clients.collect()
 }
 
 /// Returns the age of the oldest unconsumed message of each of `groups`, in milliseconds.
@@ -124,7 +130,7 @@ pub(super) async fn list_groups(
     .await;
 
     for group in &mut list.groups {
-        group.members = connected_consumers(&messages, &group.name).len();
+        group.members = distinct_clients(&messages.local_consumers(&group.name)).len();
         group.lag_ms = ages.get(&*group.name).copied().unwrap_or(0);
     }
     Ok(Json(list))
@@ -171,7 +177,7 @@ pub(super) async fn put_group(messages: MessageLog, call: ApiRequest) -> Reply<E
         config.retries_max = request.retries_max.unwrap_or(config.retries_max);
         config
     };
-    update_in_all_logs(&messages, name, call.query()?, &change).await?;
+    update_in_logs(messages.all_logs(), name, call.query()?, &change).await?;
     Ok(Json(Empty {}))
 }
 
@@ -209,13 +215,17 @@ async fn delete_retry_topic_if_empty(log: &MessageLog, group: &str) -> Result<()
     }
 }
 
-/// Returns a consumer group's settings, its connected members, and its progress in each queue of
-/// all logs.
+/// Returns a consumer group's settings, its connected members, its progress in each queue of all
+/// logs, and its diagnosis.
 pub(super) async fn get_group(
     messages: MessageLog,
     call: ApiRequest,
 ) -> Reply<ConsumerGroupDetails> {
     let name = readable_group(&call)?;
+    let report = messages.collect_consumers(Some(name.into())).await;
+    let no_activity = GroupActivity::default();
+    let activity = report.groups.get(name).unwrap_or(&no_activity);
+
     let mut config = None;
     let mut queues = Vec::new();
     let mut lag = 0;
@@ -230,29 +240,41 @@ pub(super) async fn get_group(
         config.get_or_insert_with(|| group.config.clone());
         dead += count_dead_letters(&state, name);
 
+        let broker = &log.settings().broker_name;
         for backlog in state.backlogs(group) {
             let offset = backlog.offset.unwrap_or(0);
             let next = backlog.queue.next_offset();
             lag += backlog.lag();
             queues.push(QueueProgress {
                 topic: backlog.topic.to_string(),
-                broker: log.settings().broker_name.to_string(),
+                broker: broker.clone(),
                 queue: backlog.number,
                 offset,
                 next,
-                lag: next.saturating_sub(offset),
+                lag: backlog.lag(),
                 unacknowledged: backlog.in_flight(),
                 owner: backlog
                     .progress
                     .and_then(|progress| progress.lock_owner(now_ms))
-                    .map(str::to_owned),
+                    .map(str::to_owned)
+                    .or_else(|| activity.owner(broker, backlog.topic, backlog.number)),
             });
         }
     }
 
     let config = config.ok_or_else(|| ApiError::missing("group", name))?;
     let ages = lag_ages(&messages, [name].into(), None).await;
-    let (members, clients) = connected_consumers(&messages, name).into_iter().unzip();
+    let clients = distinct_clients(&activity.consumers);
+    let mut members = Vec::from_iter(clients.iter().map(|client| client.id.clone()));
+    members.dedup();
+
+    let sizes = lag_sizes(&messages, name.into()).await?;
+    let bytes_of = |topic: &str| sizes.get(topic).copied().unwrap_or(0);
+    let findings = messages
+        .diagnose(Some(name), &report)
+        .await
+        .into_values()
+        .flatten();
 
     Ok(Json(ConsumerGroupDetails {
         name: name.to_owned(),
@@ -271,82 +293,27 @@ pub(super) async fn get_group(
         lag_ms: ages.into_values().max().unwrap_or(0),
         dead,
         clients,
+        lag_bytes: sizes.values().sum(),
+        findings: findings
+            .map(|finding| finding.describe(&bytes_of))
+            .collect(),
     }))
 }
 
-pub(super) async fn reset_offsets(messages: MessageLog, call: ApiRequest) -> Reply<NewOffsets> {
-    let group = writable_group(&call)?;
-    let request: ResetOffsets = call.json()?;
-    let caller = call.extension::<Principal>()?;
-    caller.read(Scope::Topic(&request.topic))?;
-    plan_or_apply_reset(&messages, group, request, true).await
-}
-
-/// Returns the result of a reset without changing any offset.
-pub(super) async fn preview_reset(messages: MessageLog, call: ApiRequest) -> Reply<NewOffsets> {
-    let group = readable_group(&call)?;
-    let request: ResetOffsets = call.query()?;
-    let caller = call.extension::<Principal>()?;
-    caller.read(Scope::Topic(&request.topic))?;
-    plan_or_apply_reset(&messages, group, request, false).await
-}
-
-/// Computes a group's offsets at the time `from_ms` in all logs, and commits them if `applies` is
-/// set. Without a time, the offsets are the ends of the queues.
-async fn plan_or_apply_reset(
-    messages: &MessageLog,
-    group: &str,
-    ResetOffsets { topic, from_ms }: ResetOffsets,
-    applies: bool,
-) -> Reply<NewOffsets> {
-    let from_ms = from_ms.map_or(-1, |ms| ms as i64);
-    let group = Name::from(group);
-    let topic = Name::from(&*topic);
-    let mut all_rows = Vec::new();
-    let mut rejection = None;
-
-    for log in messages.all_logs() {
-        let result = async {
-            let offsets = offsets::plan_reset(&log, &group, &topic, from_ms, None, None).await?;
-            let previous = committed_offsets(&log, &group, &topic);
-
-            let rows = offsets.iter().map(|(_, queue, offset)| QueueOffset {
-                broker: log.settings().broker_name.to_string(),
-                queue: *queue,
-                offset: *offset,
-                previous: previous.get(queue).copied(),
-            });
-            let rows = Vec::from_iter(rows);
-            let group = group.clone();
-            if applies {
-                log.submit(Command::Reset { group, offsets }).await?;
+/// Returns the size of a group's unconsumed messages in each topic.
+async fn lag_sizes(messages: &MessageLog, name: Name) -> Result<BTreeMap<Name, u64>, ApiError> {
+    list_from_all_logs(messages, move |states| {
+        let mut sizes = BTreeMap::new();
+        for state in states {
+            for backlog in state
+                .group(&name)
+                .iter()
+                .flat_map(|group| state.backlogs(group))
+            {
+                *sizes.entry(backlog.topic.clone()).or_default() += backlog.bytes();
             }
-            Ok(rows)
-        };
-
-        match result.await {
-            Ok(rows) => all_rows.extend(rows),
-            // The group may have consumed from other logs only.
-            Err(error @ ChangeError::Refused(_)) => rejection = Some(error),
-            Err(error) => return Err(error.into()),
         }
-    }
-
-    match rejection.filter(|_| all_rows.is_empty()) {
-        Some(error) => Err(error.into()),
-        None => Ok(Json(NewOffsets { offsets: all_rows })),
-    }
-}
-
-/// Returns a group's offset in each queue of a topic in which it has one.
-fn committed_offsets(log: &MessageLog, group: &str, topic: &Name) -> BTreeMap<u32, u64> {
-    let state = log.frozen_state();
-    let queues = state
-        .group(group)
-        .into_iter()
-        .flat_map(|group| group.all_progress());
-    let topic_queues = queues.filter(|(name, ..)| *name == topic);
-    topic_queues
-        .filter_map(|(_, queue, progress)| Some((queue, progress.offset?)))
-        .collect()
+        sizes
+    })
+    .await
 }

@@ -1,5 +1,7 @@
 //! The admin API for messages: sending, reading, delayed messages and undecided transactions.
 
+use std::net::SocketAddr;
+
 use axum::Json;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use diwan_core_auth::{Principal, Scope};
@@ -88,7 +90,7 @@ pub(super) async fn send_message(messages: MessageLog, call: ApiRequest) -> Repl
     }))
 }
 
-pub(super) fn format_offset_id(messages: &MessageLog, position: Position) -> String {
+pub(in crate::api) fn format_offset_id(messages: &MessageLog, position: Position) -> String {
     let host = messages.store_host();
     let offset = position.offset();
     OffsetId { host, offset }.to_string()
@@ -97,10 +99,16 @@ pub(super) fn format_offset_id(messages: &MessageLog, position: Position) -> Str
 /// Parses an offset ID of this log. With several logs, the host in the ID selects the log.
 pub(super) fn parse_offset_id(messages: &MessageLog, id: &str) -> Option<Position> {
     let id = id.parse::<OffsetId>().ok()?;
-    let host = id.host.to_string();
     let is_only_log = messages.all_logs().len() == 1;
+
+    // A node may advertise a host name, and the ID then has only its port in common with that.
     let state = messages.state().lock();
-    let belongs_to_log = is_only_log || state.nodes().values().any(|node| node.broker == host);
+    let mut addresses = state.nodes().values().map(|node| &node.broker);
+    let names_host = |address: &String| match address.parse::<SocketAddr>() {
+        Ok(address) => address == id.host,
+        Err(_) => address.ends_with(&format!(":{}", id.host.port())),
+    };
+    let belongs_to_log = is_only_log || addresses.any(names_host);
     belongs_to_log.then_some(Position(id.offset as u64))
 }
 

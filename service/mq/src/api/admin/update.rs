@@ -54,24 +54,23 @@ impl Config for GroupConfig {
     }
 }
 
-/// Applies `change` to an object in every log. The first log that has the object decides whether it
-/// has the expected version, because the admin API shows that log's configuration.
-pub(super) async fn update_in_all_logs<T: Config>(
-    messages: &MessageLog,
+/// Applies `change` to an object, and stores the result in each of `logs`. The first log that has the
+/// object decides whether it has the expected version, because the admin API shows that log's
+/// configuration.
+pub(super) async fn update_in_logs<T: Config>(
+    mut logs: Vec<MessageLog>,
     name: &str,
     mut expected: VersionQuery,
     change: &(dyn Fn(Option<T>) -> T + Sync),
 ) -> Result<(), ApiError> {
-    let mut logs = messages.all_logs();
     for log in &logs {
         log.catch_up().await;
     }
     logs.sort_by_cached_key(|log| T::read(&log.state().lock(), name).is_none());
 
-    // A log that lacks the object copies it from the previous log.
     let mut stored: Option<T> = None;
     for log in logs {
-        let change = |current: Option<T>| change(current.or_else(|| stored.clone()));
+        let change = |current: Option<T>| change(stored.clone().or(current));
         stored = Some(update_in_log(&log, name, expected, &change).await?);
         expected = VersionQuery::default();
     }

@@ -10,6 +10,8 @@ use diwan_wire_rocketmq::{Compression, OffsetId, Properties, check_topic, key, s
 use super::clients::GrpcCaller;
 use super::{build_status, namespace};
 use crate::api::message::{BODY_BYTES_MAX, PROPERTIES_BYTES_MAX, ProducedMessage};
+use crate::api::priority::{LITE_REJECTION, priority_of};
+use crate::api::remoting_message::EARLIER_RETRIES;
 use crate::api::{DeliveredMessage, MessageLog};
 use crate::state::{DeliveryTime, Name, checksum};
 
@@ -85,6 +87,7 @@ const RESERVED_PROPERTIES: [&str; 54] = [
 fn is_reserved(name: &str) -> bool {
     RESERVED_PROPERTIES.contains(&name)
         || [
+            EARLIER_RETRIES,
             key::TRANSACTION_ID,
             key::TRACE_CONTEXT,
             key::CHECK_IMMUNITY_SEC,
@@ -252,6 +255,20 @@ fn add_system_properties(
         properties.set(key::KEYS, system.keys.join(" "));
     }
 
+    if system
+        .lite_topic
+        .as_ref()
+        .is_some_and(|name| !name.is_empty())
+    {
+        return reject(Code::Unsupported, &LITE_REJECTION);
+    }
+    if let Some(priority) = system.priority {
+        if priority < 0 {
+            return reject(Code::BadRequest, &"the priority must not be negative");
+        }
+        properties.set(key::PRIORITY, priority.to_string());
+    }
+
     if let Some(trace) = &system.trace_context {
         properties.set(key::TRACE_CONTEXT, &**trace);
     }
@@ -327,6 +344,8 @@ pub(super) fn to_proto(
         MessageType::Fifo
     } else if message.due != DeliveryTime::Now {
         MessageType::Delay
+    } else if priority_of(properties).is_some() {
+        MessageType::Priority
     } else {
         MessageType::Normal
     };
@@ -376,6 +395,7 @@ pub(super) fn to_proto(
             queue_offset: Some(delivered.offset as i64),
             message_group: property(key::SHARDING_KEY),
             trace_context: property(key::TRACE_CONTEXT),
+            priority: priority_of(properties).map(u32::cast_signed),
             ..SystemProperties::default()
         }),
         body,

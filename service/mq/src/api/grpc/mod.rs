@@ -27,7 +27,7 @@ use super::{ChangeError, MessageLog};
 use crate::state::{Command, Rejection};
 use body::Responder;
 use clients::GrpcCaller;
-pub(super) use clients::GrpcSessions;
+pub(super) use clients::{GrpcSessions, Subscriptions};
 use namespace::CandidateNames;
 pub(super) use receipt::{encode_handle as write_receipt, parse_handle as read_receipt};
 pub(super) use telemetry::{request_reconnection, send_transaction_check};

@@ -11,8 +11,9 @@ use super::clients::GrpcCaller;
 use super::{build_status, convert, namespace, ok_status};
 use crate::api::batch::{BatchError, MessageBatch};
 use crate::api::message::ProducedMessage;
+use crate::api::priority::priority_of;
 use crate::api::{ChangeError, MessageLog, delay, route};
-use crate::state::{DeliveryTime, Name, Position, Rejection};
+use crate::state::{DeliveryTime, Name, PRIORITY, Position, Rejection};
 
 /// Stores all messages of a request, or none.
 ///
@@ -79,6 +80,12 @@ async fn prepare_message(
     let group_checksum = convert::message_group_checksum(&message.properties);
     // All messages of a message group go to the same queue, which preserves their order.
     message.queue = group_checksum.map(|number| number % queues);
+    let priority = priority_of(&message.properties);
+    if let Some(priority) = priority {
+        messages
+            .apply_priority(&mut message, priority, queues)
+            .await?;
+    }
 
     // A topic that declares a message type accepts only messages of that type.
     let kind = if message.is_half {
@@ -87,6 +94,8 @@ async fn prepare_message(
         "FIFO"
     } else if message.due != DeliveryTime::Now {
         "DELAY"
+    } else if priority.is_some() {
+        PRIORITY
     } else {
         "NORMAL"
     };

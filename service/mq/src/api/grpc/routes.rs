@@ -19,7 +19,7 @@ use super::clients::GrpcCaller;
 use super::{build_status, namespace, ok_status};
 use crate::api::MessageLog;
 use crate::api::federation::COMMON_TOPIC;
-use crate::state::{READABLE, TopicConfig, WRITABLE};
+use crate::state::{PRIORITY, READABLE, TopicConfig, WRITABLE};
 
 /// Queue ID with which a consumer lets the server pick a queue.
 const ANY_QUEUE: i32 = -1;
@@ -131,10 +131,8 @@ async fn assigned_queues(
     client.check_permission(Right::Group, &group)?;
     client.check_permission(Right::Consume, &topic)?;
 
-    let is_ordered = messages.all_logs().iter().any(|log| {
-        let state = log.state().lock();
-        state.group(&group).is_some_and(|it| it.config.is_ordered)
-    });
+    let definition = messages.group_definition(&group);
+    let is_ordered = definition.is_some_and(|group| group.is_ordered);
 
     let first_log = request.endpoints.map(|it| guess_first_log(messages, it));
     let brokers = brokers_of_topic(messages, &topic, first_log).await?;
@@ -277,20 +275,21 @@ fn other_groups(messages: &MessageLog, route: &Route) -> Vec<BrokerQueues> {
             },
             queues: Queues { read, write, perm },
             // The other group checks the type of each message itself.
-            message_types: message_types(""),
+            message_types: [message_types(""), message_types(PRIORITY)].concat(),
         })
     });
     other_brokers.collect()
 }
 
 /// Returns the message types that a topic accepts. Clients reject other types before sending. A
-/// topic without a declared type accepts all.
+/// topic without a declared type accepts all but priority messages, whose order it would ignore.
 fn message_types(declared: &str) -> Vec<i32> {
     let kinds: &[MessageType] = match declared {
         "NORMAL" => &[MessageType::Normal],
         "FIFO" => &[MessageType::Fifo],
         "DELAY" => &[MessageType::Delay],
         "TRANSACTION" => &[MessageType::Transaction],
+        PRIORITY => &[MessageType::Priority],
         _ => &[
             MessageType::Normal,
             MessageType::Fifo,

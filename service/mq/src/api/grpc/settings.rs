@@ -52,10 +52,7 @@ pub(super) fn complete_settings(
             publishing.validate_message_type = true;
         }
         Some(PubSub::Subscription(subscription)) => {
-            let config = {
-                let state = messages.state().lock();
-                state.group(group).map(|group| group.config.clone())
-            };
+            let config = messages.group_definition(group);
             let config = config.unwrap_or_else(|| GroupConfig::new(group));
 
             subscription.fifo = Some(config.is_ordered);

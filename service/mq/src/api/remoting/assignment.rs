@@ -66,9 +66,8 @@ pub(super) async fn query_assignment(messages: &MessageLog, request: &Request) -
 }
 
 fn is_pop_mode(messages: &MessageLog, group: &str, topic: &str) -> bool {
-    let state = messages.state().lock();
-    let group = state.group(group);
-    let mode = group.and_then(|group| group.config.attributes.get(&mode_attribute_name(topic)));
+    let group = messages.group_definition(group);
+    let mode = group.and_then(|mut group| group.attributes.remove(&mode_attribute_name(topic)));
     mode.is_some_and(|mode| mode == POP)
 }
 
@@ -115,16 +114,15 @@ pub(super) async fn set_request_mode(messages: &MessageLog, request: &Request) -
         )));
     }
 
-    let existing = {
-        let state = messages.state().lock();
-        state.group(name).map(|group| group.config.clone())
-    };
+    let existing = messages.group_definition(name);
     let mut config = existing.unwrap_or_else(|| GroupConfig::new(&Name::from(name)));
     config
         .attributes
         .insert(mode_attribute_name(topic), mode.to_owned());
 
-    messages.submit(Command::Group(config)).await?;
-    messages.catch_up().await;
+    for log in messages.all_logs() {
+        log.submit(Command::Group(config.clone())).await?;
+        log.catch_up().await;
+    }
     Ok(Reply::ok())
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_wire_rocketmq::codes::{request as code, response};
 use diwan_wire_rocketmq::{Command as Frame, OffsetId, json};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use crate::api::MessageLog;
 use crate::api::clients::GroupMember;
-use crate::state::{Name, Position};
+use crate::state::Position;
 
 /// Timeout for a consumer's response to a forwarded request.
 const CONSUMER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,14 +44,19 @@ pub(super) async fn forward_to_consumer(messages: &MessageLog, request: &Request
     if request.command.code == code::CONSUME_MESSAGE_DIRECTLY {
         let id: OffsetId = request.parse_field("msgId")?;
         let position = Position(u64::try_from(id.offset).unwrap_or(0));
-        let message = messages.read_at_position(position, false).await?;
+        let message = messages.read_committed(position).await?;
         let message =
             message.ok_or_else(|| invalid_parameter(format!("message {id} does not exist")))?;
-        message.write_remoting(messages.store_host(), &mut body);
+        messages.write_remoting(&message, &mut body);
     }
 
     let mut command = Frame::request(request.command.code, 0);
     command.fields = request.command.fields.clone();
+    if command.fields.get("brokerName").is_none() {
+        command
+            .fields
+            .add("brokerName", &messages.settings().broker_name);
+    }
     let result = request_from_consumer(&member, command, body.into()).await;
     let (consumer_response, body) = result.ok_or_else(offline_error)?;
 
@@ -98,27 +103,4 @@ pub(super) async fn query_consumer_offsets(
 
     let body = format!("{{\"consumerTable\":{{{}}}}}", table.join(","));
     Ok(Reply::ok().with_body(body))
-}
-
-/// Notifies C++ consumers of an offset reset. Other consumers learn of it from their next pull.
-pub(super) fn notify_offset_reset(
-    messages: &MessageLog,
-    group: &Name,
-    offsets: &[(Name, u32, u64)],
-) {
-    let members = messages.clients().consumers(group);
-    let broker = &messages.settings().broker_name;
-    for member in members.values().filter(|member| member.language == "CPP") {
-        let mut command = Frame::request(code::RESET_CONSUMER_CLIENT_OFFSET, 0).oneway();
-        command.fields.add("group", group);
-        if let Some((topic, ..)) = offsets.first() {
-            command.fields.add("topic", topic);
-        }
-
-        let offsets = offsets.iter().map(|(topic, queue, offset)| {
-            json!({"topic": topic, "brokerName": broker, "queueId": queue, "offset": offset})
-        });
-        let body = json!({"offsetTable": offsets.collect::<Vec<_>>()});
-        member.link.push(command, body.to_string().into());
-    }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use diwan_wire_rocketmq::codes::{request as code, response};
 use diwan_wire_rocketmq::{Command as Frame, check_group};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::claim;
 use super::request::{HandlerResult, Reply, Request, invalid_parameter, json_text};
@@ -53,6 +54,8 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
                 language: request.command.language.name(),
                 version: request.command.version,
                 heartbeat_ms: peer.messages.now_ms(),
+                last_heartbeat: Instant::now(),
+                first_heartbeat: Instant::now(),
                 access_key: access_key.clone(),
                 consumer: is_consumer.then(|| parse_consumer(&peer.messages, group)),
             };
@@ -66,6 +69,9 @@ pub(super) async fn handle_heartbeat(peer: &ClientConnection, request: &Request)
                 subscriptions.find_map(|subscription| subscription.filter.as_ref().err().cloned())
             });
 
+            if is_consumer {
+                peer.messages.align_group(&name).await?;
+            }
             if is_consumer && peer.messages.state().lock().group(&name).is_none() {
                 peer.messages
                     .submit(Command::NewGroup(name.clone()))
@@ -113,7 +119,7 @@ fn parse_consumer(messages: &MessageLog, group: &Value) -> ConsumerSettings {
 /// Notifies a group's consumers that the membership has changed, so that they rebalance
 /// immediately.
 fn notify_members(messages: &MessageLog, group: &Name) {
-    for member in messages.clients().consumers(group).values() {
+    for (_, member) in messages.clients().consumer_connections(group) {
         let mut command = Frame::request(code::NOTIFY_CONSUMER_IDS_CHANGED, 0).oneway();
         command.fields.add("consumerGroup", group);
         member.link.push(command, Bytes::new());
@@ -126,7 +132,7 @@ pub(in crate::api) fn rebalance_group(messages: &MessageLog, group: &Name) {
     notify_members(messages, group);
 }
 
-pub(super) fn unregister_client(peer: &ClientConnection, request: &Request) -> HandlerResult {
+pub(super) async fn unregister_client(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let client = request.text_field("clientID")?;
     let clients = peer.messages.clients();
 
@@ -138,10 +144,12 @@ pub(super) fn unregister_client(peer: &ClientConnection, request: &Request) -> H
         clients.leave(group, client, false);
     }
 
-    if let Some(group) = request.optional_field("consumerGroup")
-        && clients.leave(group, client, true)
-    {
-        rebalance_group(&peer.messages, &Name::from(group));
+    if let Some(group) = request.optional_field("consumerGroup") {
+        // The next consumer may query another node, and the process may exit after the response.
+        peer.messages.wait_for_commits().await;
+        if clients.leave(group, client, true) {
+            rebalance_group(&peer.messages, &Name::from(group));
+        }
     }
     Ok(Reply::ok())
 }

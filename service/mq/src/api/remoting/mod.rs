@@ -15,6 +15,7 @@ mod pop;
 mod pull;
 mod query;
 mod request;
+mod resets;
 mod rights;
 mod send;
 mod session;
@@ -31,6 +32,7 @@ use super::MessageLog;
 use super::command_batcher::CommandBatcher;
 pub(super) use members::rebalance_group;
 use request::{HandlerResult, Request};
+pub(super) use resets::run_reset_notifications;
 use session::ClientConnection;
 
 /// Returns the remoting protocol handler for a listener.
@@ -125,13 +127,13 @@ async fn dispatch_infrequent_request(peer: &ClientConnection, request: &Request)
         code::QUERY_ASSIGNMENT => assignment::query_assignment(messages, request).await,
         code::SET_MESSAGE_REQUEST_MODE => assignment::set_request_mode(messages, request).await,
         code::HEART_BEAT => members::handle_heartbeat(peer, request).await,
-        code::UNREGISTER_CLIENT => members::unregister_client(peer, request),
+        code::UNREGISTER_CLIENT => members::unregister_client(peer, request).await,
         code::GET_CONSUMER_LIST_BY_GROUP => members::list_consumer_ids(messages, request),
         code::LOCK_BATCH_MQ => members::lock_queues(messages, request, members::LOCK_MS).await,
         // Unlocking is a lock that expires immediately.
         code::UNLOCK_BATCH_MQ => members::lock_queues(messages, request, 0).await,
         code::CHECK_CLIENT_CONFIG => members::check_client_config(messages, request),
-        code::QUERY_CONSUMER_OFFSET => offsets::query_consumer_offset(messages, request),
+        code::QUERY_CONSUMER_OFFSET => offsets::query_consumer_offset(peer, request).await,
         code::UPDATE_CONSUMER_OFFSET => offsets::update_consumer_offset(messages, request).await,
         code::GET_MAX_OFFSET => {
             offsets::get_queue_bound(messages, request, |queue| queue.next_offset())

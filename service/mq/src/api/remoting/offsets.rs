@@ -4,15 +4,33 @@ use diwan_wire_rocketmq::codes::response;
 use diwan_wire_rocketmq::queue_key;
 use serde_json::Value;
 
-use super::consumer_requests;
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
+use super::session::ClientConnection;
+use crate::api::pulls::{PullKey, ResetNotice};
 use crate::api::{MessageLog, offsets as by_time};
-use crate::state::{Command, Name, Queue, start_offset_for_new_group};
+use crate::state::{Name, Queue, start_offset_for_new_group};
 
-pub(super) fn query_consumer_offset(messages: &MessageLog, request: &Request) -> HandlerResult {
+pub(super) async fn query_consumer_offset(
+    peer: &ClientConnection,
+    request: &Request,
+) -> HandlerResult {
+    let messages = &peer.messages;
     let group = request.text_field("consumerGroup")?;
     let topic = request.name_field("topic")?;
     let number: u32 = request.parse_field("queueId")?;
+
+    messages.wait_for_commits().await;
+    let key = PullKey {
+        group: group.into(),
+        topic: topic.clone(),
+        queue: number,
+        link: peer.link.id,
+    };
+    if let Some(reset) = super::resets::pending_reset(messages, &key) {
+        messages
+            .pulls()
+            .record_notice(&key, ResetNotice::Offered(reset));
+    }
 
     let is_subscribed = messages.all_logs().iter().any(|log| {
         let state = log.state().lock();
@@ -60,15 +78,13 @@ pub(super) async fn update_consumer_offset(
     let offset: i64 = request.parse_field("commitOffset")?;
     let offset = u64::try_from(offset)
         .map_err(|_| invalid_parameter("commitOffset must not be negative"))?;
-    let command = Command::Consumed {
-        group: request.group_field("consumerGroup")?,
-        offsets: vec![(
-            request.name_field("topic")?,
-            request.parse_field("queueId")?,
-            offset,
-        )],
-    };
-    messages.submit(command).await?;
+    let group = request.group_field("consumerGroup")?;
+    let topic = request.name_field("topic")?;
+    let queue = request.parse_field("queueId")?;
+
+    messages
+        .commit_offset(group, (topic, queue, offset))
+        .await?;
     Ok(Reply::ok())
 }
 
@@ -154,7 +170,6 @@ pub(super) async fn reset_consumer_offsets(
         explicit_offset,
     )
     .await?;
-    consumer_requests::notify_offset_reset(messages, &group, &offsets);
 
     let broker = &messages.settings().broker_name;
     let table = offsets

@@ -162,7 +162,7 @@ async fn read_messages(
                 .read_for_delivery(topic, queue, offset, position)
                 .await?
         {
-            message.write_remoting(messages.store_host(), &mut body);
+            messages.write_remoting(&message, &mut body);
         }
         if body.len() >= RESPONSE_BYTES {
             break;

@@ -64,9 +64,12 @@ pub(super) async fn pop_messages(peer: &ClientConnection, request: &Request) -> 
     for (delivery, message) in &mut received {
         // Each earlier delivery that was not acknowledged counts as one reconsumption.
         message.reconsume_times += delivery.attempt.saturating_sub(1);
+        if delivery.attempt > 1 {
+            message.properties.set("ORIGIN_GROUP", &*pop.group);
+        }
         // A forwarded message may still have its old receipt, which the client would then use.
         message.properties.remove(key::POP_RECEIPT);
-        message.write_remoting(messages.store_host(), &mut body);
+        messages.write_remoting(message, &mut body);
     }
 
     let reply = Reply::new(response::SUCCESS, "FOUND").with_body(body);

@@ -7,12 +7,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::request::{HandlerResult, Reply, Request};
 use super::session::ClientConnection;
-use super::{claim, subscription};
+use super::{claim, resets, subscription};
 use crate::api::debug_log::log_delivery;
 use crate::api::filter::MessageFilter;
+use crate::api::pulls::{PullKey, ResetNotice};
 use crate::api::routing::UNSELECTED_PULL_WAIT;
 use crate::api::{ChangeError, MessageLog};
-use crate::state::{Command, IndexRecord, Name, Position, READABLE};
+use crate::state::{IndexRecord, Name, Position, READABLE};
 
 /// Bits of the field `sysFlag`.
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/PullSysFlag.java
@@ -45,6 +46,26 @@ struct PullRequest {
     filter: MessageFilter,
 }
 
+impl PullRequest {
+    fn key(&self, peer: &ClientConnection) -> PullKey {
+        PullKey {
+            group: self.group.clone(),
+            topic: self.topic.clone(),
+            queue: self.queue,
+            link: peer.link.id,
+        }
+    }
+}
+
+/// The encoded messages of a response.
+struct PulledMessages {
+    body: Vec<u8>,
+    /// The offset after the last of these messages.
+    end: u64,
+    /// The next offset to pull.
+    next: u64,
+}
+
 /// Result of scanning a queue for a pull.
 enum ScanResult {
     /// The records at the requested offset are in a sealed segment.
@@ -66,6 +87,7 @@ enum ScanResult {
 pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) -> HandlerResult {
     let messages = &peer.messages;
     let group = request.group_field("consumerGroup")?;
+    messages.align_group(&group).await?;
     if let Some(stored_group) = messages.state().lock().group(&group) {
         stored_group.check_enabled().map_err(ChangeError::from)?;
     }
@@ -93,6 +115,12 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
         _ => Duration::from_millis(wait).min(WAIT_MAX),
     };
 
+    if sys_flag & FLAG_COMMIT_OFFSET != 0 {
+        let commit_offset: i64 = request.parse_field_or("commitOffset", -1)?;
+        commit_in_background(messages, &pull, commit_offset);
+    }
+    resets::record_pull(peer, &pull.key(peer), offset).await?;
+
     let started = Instant::now();
     let wait_deadline = started + wait;
     match claim::claim_queue(peer, &pull.group, &pull.topic, pull.queue, wait_deadline).await {
@@ -104,11 +132,6 @@ pub(super) async fn pull_messages(peer: &ClientConnection, request: &Request) ->
             );
             return Err(add_offset_fields(messages, &pull, offset, reply));
         }
-    }
-
-    if sys_flag & FLAG_COMMIT_OFFSET != 0 {
-        let commit_offset: i64 = request.parse_field_or("commitOffset", -1)?;
-        commit_in_background(messages, &pull, commit_offset);
     }
 
     poll_queue(peer, &pull, offset, started, wait_deadline).await
@@ -124,8 +147,13 @@ async fn poll_queue(
     mut wait_deadline: Instant,
 ) -> HandlerResult {
     let messages = &peer.messages;
+    let key = pull.key(peer);
+    let first_offset = offset;
+    let record_skipped = |offsets| messages.pulls().record_skipped(&key, offsets);
+
     // A filter that has matched nothing for too long returns its progress to the client.
     let retry_at = |next| {
+        record_skipped(first_offset..next);
         let reason = "no message has matched the filter yet";
         add_offset_fields(
             messages,
@@ -167,9 +195,10 @@ async fn poll_queue(
             ScanResult::Found(candidates, next) => {
                 messages.wait_for_replay_budget(&pull.group).await;
                 let deadline = Instant::now() + sql_time_left;
-                let (body, next) =
+                let PulledMessages { body, end, next } =
                     read_matching_messages(messages, pull, candidates, next, deadline).await?;
                 if !body.is_empty() || !pull.filter.is_sql() {
+                    record_skipped(end..next);
                     let reply = Reply::new(response::SUCCESS, "FOUND").with_body(body);
                     return Ok(add_offset_fields(messages, pull, next, reply));
                 }
@@ -190,13 +219,9 @@ async fn poll_queue(
                 tokio::task::yield_now().await;
             }
             ScanResult::Reset(next) => {
-                // The consumer is notified of a reset once, which the log records.
-                let acknowledgement = Command::ResetKnown {
-                    group: pull.group.clone(),
-                    topic: pull.topic.clone(),
-                    queue: pull.queue,
-                };
-                messages.submit(acknowledgement).await?;
+                messages
+                    .pulls()
+                    .record_notice(&key, ResetNotice::Moved(next));
                 return Err(offset_moved_reply(
                     messages,
                     pull,
@@ -218,6 +243,7 @@ async fn poll_queue(
                 offset = next;
                 if timeout_at(wait_deadline, arrived).await.is_err() {
                     messages.count_empty_read();
+                    record_skipped(first_offset..next);
                     let reply = Reply::new(response::PULL_NOT_FOUND, "no new messages");
                     return Err(add_offset_fields(messages, pull, next, reply));
                 }
@@ -280,12 +306,8 @@ fn commit_in_background(messages: &MessageLog, pull: &PullRequest, offset: i64) 
     };
 
     if !is_redundant {
-        let command = Command::Consumed {
-            group: pull.group.clone(),
-            offsets: vec![(pull.topic.clone(), pull.queue, offset)],
-        };
-        let messages = messages.clone();
-        tokio::task::spawn_local(async move { drop(messages.submit(command).await) });
+        let offset = (pull.topic.clone(), pull.queue, offset);
+        tokio::task::spawn_local(messages.commit_offset(pull.group.clone(), offset));
     }
 }
 
@@ -365,20 +387,20 @@ fn select_candidates(
     }
 }
 
-/// Reads and encodes the candidates that match. Returns them with the next offset to pull. An SQL92
-/// filter is evaluated for at least one message, and for no further one after `sql_deadline`.
+/// Reads and encodes the candidates that match. An SQL92 filter is evaluated for at least one
+/// message, and for no further one after `sql_deadline`.
 async fn read_matching_messages(
     messages: &MessageLog,
     pull: &PullRequest,
     candidates: Vec<(u64, Position)>,
     mut next: u64,
     sql_deadline: Instant,
-) -> Result<(Vec<u8>, u64), Reply> {
-    let host = messages.store_host();
+) -> Result<PulledMessages, Reply> {
     let started = Instant::now();
     let mut body = Vec::new();
     let mut count = 0;
     let mut body_bytes = 0;
+    let mut end = next;
 
     for (index, (offset, position)) in candidates.into_iter().enumerate() {
         let is_late = pull.filter.is_sql() && index > 0 && Instant::now() >= sql_deadline;
@@ -404,8 +426,9 @@ async fn read_matching_messages(
             Some(message) if messages.matches_sql(&pull.filter, &pull.group, &message) => {
                 log_delivery(&pull.group, &message);
                 count += 1;
+                end = offset + 1;
                 body_bytes += message.message.body.len();
-                message.write_remoting(host, &mut body);
+                messages.write_remoting(&message, &mut body);
             }
             // Cached messages are read without waiting, so let other requests run.
             Some(_) => tokio::task::coop::consume_budget().await,
@@ -421,7 +444,7 @@ async fn read_matching_messages(
     }
 
     messages.count_delivered(&pull.group, &pull.topic, count, body_bytes, started);
-    Ok((body, next))
+    Ok(PulledMessages { body, end, next })
 }
 
 fn offset_moved_reply(messages: &MessageLog, pull: &PullRequest, next: u64, reason: &str) -> Reply {

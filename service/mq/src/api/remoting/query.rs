@@ -28,7 +28,7 @@ pub(super) async fn view_by_offset_id(messages: &MessageLog, request: &Request) 
         u64::try_from(offset).map_err(|_| invalid_parameter("the offset must not be negative"))?;
     let position = Position(position);
 
-    let queued = messages.read_at_position(position, false).await?;
+    let queued = messages.read_committed(position).await?;
     let is_queued = queued.is_some();
     let found = if is_queued {
         queued
@@ -47,7 +47,7 @@ pub(super) async fn view_by_offset_id(messages: &MessageLog, request: &Request) 
     }
 
     let mut body = Vec::new();
-    message.write_remoting(messages.store_host(), &mut body);
+    messages.write_remoting(&message, &mut body);
     Ok(Reply::ok().with_body(body))
 }
 
@@ -184,7 +184,7 @@ impl<'a> KeyQuery<'a> {
                 };
 
                 let mut encoded = Vec::new();
-                message.write_remoting(messages.store_host(), &mut encoded);
+                messages.write_remoting(&message, &mut encoded);
                 matches.push(encoded);
 
                 let bytes: usize = matches.iter().map(Vec::len).sum();
@@ -231,7 +231,8 @@ impl<'a> KeyQuery<'a> {
         } else {
             indexed_keys(&message.properties).any(|key| key == self.key)
         };
-        has_key && self.period_ms.contains(&message.client_stored_ms())
+        let time_ms = message.due_ms.unwrap_or(0).max(message.stored_ms);
+        has_key && self.period_ms.contains(&time_ms)
     }
 }
 

@@ -7,16 +7,19 @@ use diwan_wire_rocketmq::{
 
 use super::request::{HandlerResult, Reply, Request, invalid_parameter};
 use super::session::ClientConnection;
-use crate::api::batch::BatchBuilder;
-use crate::api::delay;
+use crate::api::batch::{BatchBuilder, MessageBatch};
 use crate::api::message::{BODY_BYTES_MAX, PROPERTIES_BYTES_MAX, ProducedMessage, REGION};
+use crate::api::priority::{LITE_REJECTION, priority_of};
 use crate::api::produce::SendResult;
+use crate::api::remoting_message::EARLIER_RETRIES;
+use crate::api::{delay, route};
 use crate::state::{DeliveryTime, Name, dead_letter_topic};
 
 /// Header of a send request. Version 1 uses full field names, and version 2 uses single letters.
 struct SendHeader {
     topic: Name,
     queue: i32,
+    queues_if_created: u32,
     sys_flag: i32,
     born_ms: u64,
     flag: i32,
@@ -37,6 +40,9 @@ impl SendHeader {
         Ok(Self {
             topic,
             queue: request.parse_field(name("queueId", "e"))?,
+            queues_if_created: request
+                .parse_field_or(name("defaultTopicQueueNums", "d"), route::AUTO_QUEUES)
+                .unwrap_or(route::AUTO_QUEUES),
             sys_flag: request.parse_field_or(name("sysFlag", "f"), 0)?,
             born_ms: request.parse_field_or(name("bornTimestamp", "g"), 0)?,
             flag: request.parse_field_or(name("flag", "h"), 0)?,
@@ -67,10 +73,12 @@ fn check_sizes(properties: &str, body: &[u8]) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Either the property or the flag marks a half message.
+/// Either the property or the flag marks a half message. A consumer that sends a committed message
+/// to its retry topic may leave the mark on it.
 fn is_half_message(header: &SendHeader, properties: &Properties) -> bool {
-    properties.get(key::TRANSACTION) == Some("true")
-        || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED
+    let is_marked = properties.get(key::TRANSACTION) == Some("true")
+        || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
+    is_marked && !header.topic.starts_with("%RETRY%")
 }
 
 /// Converts a message from a send request for storage.
@@ -114,7 +122,7 @@ fn offset_ids(peer: &ClientConnection, sent: &[SendResult]) -> String {
     OffsetId::join(peer.messages.store_host(), sent.iter().map(offset_of))
 }
 
-fn send_response(peer: &ClientConnection, sent: &[SendResult], ids: &str) -> HandlerResult {
+fn send_response(peer: &ClientConnection, sent: &[SendResult], id: &str) -> HandlerResult {
     let first = sent
         .first()
         .ok_or_else(|| invalid_parameter("the send request contains no messages"))?;
@@ -122,7 +130,7 @@ fn send_response(peer: &ClientConnection, sent: &[SendResult], ids: &str) -> Han
         .with_field("msgId", offset_ids(peer, sent))
         .with_field("queueId", first.queue)
         .with_field("queueOffset", first.offset())
-        .with_field("transactionId", ids)
+        .with_field("transactionId", id)
         .with_field(key::REGION, REGION)
         .with_field(key::TRACE_ON, "true"))
 }
@@ -161,15 +169,25 @@ pub(super) async fn send_message(peer: &ClientConnection, request: &Request) -> 
     if let Some(dead_letter_topic) = dead_letter_topic_if_exhausted(peer, &header) {
         (message.topic, message.queue, message.due) =
             (dead_letter_topic, Some(0), DeliveryTime::Now);
-        // Reset the count, so that the message gets all its retries again if an operator resends
-        // it.
-        message.reconsume_times = 0;
+        let retries = std::mem::take(&mut message.reconsume_times);
+        message.properties.set(key::DELAY_LEVEL, "-1");
+        message.properties.set(EARLIER_RETRIES, retries.to_string());
+    }
+
+    if message.properties.get(key::LITE_TOPIC).is_some() {
+        return Err(Reply::new(response::MESSAGE_ILLEGAL, LITE_REJECTION));
+    }
+    if let Some(priority) = priority_of(&message.properties) {
+        let queues = header.queues_if_created;
+        Box::pin(peer.messages.apply_priority(&mut message, priority, queues)).await?;
     }
 
     let id = message.properties.unique_id();
-    let storing = peer
-        .messages
-        .send_batch_through((&message).into(), &peer.batcher);
+    let batch = MessageBatch {
+        queues_if_created: header.queues_if_created,
+        ..MessageBatch::from(&message)
+    };
+    let storing = peer.messages.send_batch_through(batch, &peer.batcher);
     let reply = send_response(peer, &storing.await?, id)?;
 
     let due_ms = match message.due {
@@ -193,7 +211,6 @@ pub(super) async fn send_batch(peer: &ClientConnection, request: &Request) -> Ha
 
     let delay_levels = &peer.messages.settings().delay_levels;
     let mut builder = BatchBuilder::new(header.topic.clone(), parts.len(), request.body.len());
-    let mut ids = String::new();
     // The messages differ only in their flag, their properties and their body.
     let mut message = build_message(peer, &header, "", &[]);
 
@@ -212,18 +229,18 @@ pub(super) async fn send_batch(peer: &ClientConnection, request: &Request) -> Ha
         }
 
         builder.push(&message);
-        ids.extend([message.properties.unique_id(), ","]);
     }
-    ids.pop();
 
-    let batch = builder
+    let mut batch = builder
         .finish()
         .map_err(|error| Reply::new(response::MESSAGE_ILLEGAL, error))?;
+    batch.queues_if_created = header.queues_if_created;
     let sent = peer
         .messages
         .send_batch_through(batch, &peer.batcher)
         .await?;
-    send_response(peer, &sent, &ids)
+    let batch_id = Properties::find(encoded_properties(request), key::UNIQUE_ID);
+    send_response(peer, &sent, batch_id.unwrap_or_default())
 }
 
 /// Forwards a reply message to the producer that is waiting for it (request-reply pattern).

@@ -100,13 +100,14 @@ pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) 
     let position = position_field(request, "offset")?;
     let level: i32 = request.parse_field("delayLevel")?;
 
-    let Some(message) = messages.read_at_position(position, false).await? else {
+    let Some(message) = messages.read_committed(position).await? else {
         let reason = format!("no message exists at offset {}", position.offset());
         return Err(Reply::new(response::SYSTEM_ERROR, reason));
     };
 
     rights::check_topic_permission(messages, request, Right::Consume, &message.topic)?;
 
+    messages.align_group(&group).await?;
     let config = {
         let state = messages.state().lock();
         state.group(&group).map(|group| group.config.clone())
@@ -133,6 +134,7 @@ pub(super) async fn send_message_back(messages: &MessageLog, request: &Request) 
         tag: checksum(message.tag().unwrap_or_default()),
         id: checksum(message.properties.unique_id()),
         after_ms,
+        level: u16::try_from(level).unwrap_or(0),
         times_max: times_max.saturating_sub(message.message.reconsume_times),
         bytes: message.message.bytes,
         from: Some((message.topic, message.queue, message.offset)),

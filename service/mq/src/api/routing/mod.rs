@@ -94,7 +94,7 @@ impl MessageLog {
     }
 
     /// Returns the consumer groups that have a member on this node.
-    fn local_groups(&self) -> BTreeSet<Name> {
+    pub(super) fn local_groups(&self) -> BTreeSet<Name> {
         let mut groups = BTreeSet::new();
         for log in self.all_logs() {
             groups.extend(log.clients().consumer_groups());
@@ -168,10 +168,11 @@ impl MessageLog {
         pulls.lock().insert(pull, Instant::now());
     }
 
-    /// Starts the tasks that follow the routing. It is called for one of the node's logs.
-    pub(crate) fn start_routing_tasks(&self) {
+    /// Starts the tasks that cover the groups of all logs. It is called for one of the node's logs.
+    pub(crate) fn start_group_tasks(&self) {
         diwan_core_cold::spawn(self.clone().follow_routing());
         diwan_core_cold::spawn(self.clone().poll_remote_members());
+        diwan_core_cold::spawn(self.clone().run_diagnoses());
     }
 
     async fn follow_routing(self) {

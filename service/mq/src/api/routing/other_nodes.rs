@@ -10,9 +10,10 @@ use tokio::time::sleep;
 
 use super::{Member, SELECTION_INTERVAL};
 use crate::api::MessageLog;
+use crate::api::diagnosis::ConsumersRequest;
 use crate::state::Name;
 
-/// Message class of the requests. A request is a JSON list of groups.
+/// Message class of the requests. A request is a JSON list of groups, or a [`ConsumersRequest`].
 pub(crate) const MEMBERS_CLASS: &str = "diwan.mq.members";
 pub(crate) const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -21,6 +22,13 @@ type MembersByGroup = BTreeMap<Name, Vec<Member>>;
 impl MessageLog {
     /// Returns the response to another node's request for members.
     pub(crate) fn handle_members_request(&self, request: &[u8]) -> Bytes {
+        if request.starts_with(b"{")
+            && let Ok(request) = serde_json::from_slice::<ConsumersRequest>(request)
+        {
+            let response = serde_json::to_vec(&self.report_consumers(&request));
+            return response.unwrap_or_default().into();
+        }
+
         let groups: Vec<Name> = serde_json::from_slice(request).unwrap_or_default();
         let members = groups.iter().map(|it| (it.clone(), self.local_members(it)));
         let response = serde_json::to_vec(&MembersByGroup::from_iter(members));
@@ -35,20 +43,31 @@ impl MessageLog {
         !matches!(response.await, Err(CallError::NotSent(_)))
     }
 
+    /// Sends a request to each other member. Returns their responses.
+    pub(in crate::api) async fn request_from_members(
+        &self,
+        request: Bytes,
+    ) -> Vec<Result<Bytes, CallError>> {
+        let mut calls = JoinSet::new();
+        for (node, _) in self.other_members() {
+            let caller = self.consumer_routing().caller.clone();
+            let request = request.clone();
+            calls.spawn(async move { caller.request(&node, request).await });
+        }
+        calls.join_all().await
+    }
+
     /// Returns the members of each group on the other nodes that respond.
     pub(super) async fn fetch_remote_members(&self, groups: BTreeSet<Name>) -> MembersByGroup {
         let request = Bytes::from(serde_json::to_vec(&groups).unwrap_or_default());
-        let mut calls = JoinSet::new();
-        if !groups.is_empty() {
-            for (node, _) in self.other_members() {
-                let caller = self.consumer_routing().caller.clone();
-                let request = request.clone();
-                calls.spawn(async move { caller.request(&node, request).await.ok() });
-            }
-        }
+        let responses = if groups.is_empty() {
+            Vec::new()
+        } else {
+            self.request_from_members(request).await
+        };
 
         let mut all = MembersByGroup::from_iter(groups.into_iter().map(|it| (it, Vec::new())));
-        for response in calls.join_all().await.into_iter().flatten() {
+        for response in responses.into_iter().flatten() {
             let response: MembersByGroup = serde_json::from_slice(&response).unwrap_or_default();
             for (group, members) in response {
                 all.entry(group).or_default().extend(members);

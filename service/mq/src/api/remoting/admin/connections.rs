@@ -65,10 +65,10 @@ impl<'a> SubscriptionData<'a> {
 
 /// Returns the consumers of a group on both protocols.
 fn consumers_of_group(messages: &MessageLog, group: &str) -> Vec<(Connection, ConsumerSettings)> {
-    let remoting = messages.clients().consumers(group);
-    let remoting = remoting
-        .iter()
-        .filter_map(|entry| Some((Connection::from_member(entry), entry.1.consumer.clone()?)));
+    let remoting = messages.clients().consumer_connections(group).into_iter();
+    let remoting = remoting.filter_map(|(id, member)| {
+        Some((Connection::from_member((&id, &member)), member.consumer?))
+    });
 
     let grpc = messages.grpc_clients().consumers(group).into_iter();
     let grpc = grpc.map(|client| {

@@ -9,11 +9,12 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::api::MessageLog;
+use crate::api::priority::LITE_REJECTION;
 use crate::api::remoting::request::{HandlerResult, Reply, Request, invalid_parameter, json_text};
 use crate::api::system_topics::SYSTEM_ATTRIBUTE;
 use crate::state::{
-    Attributes, Command, GroupConfig, QUEUES_MAX, READABLE, RETENTION_ATTRIBUTE, TopicConfig,
-    WRITABLE,
+    Attributes, Broker, Command, GroupConfig, PRIORITY, PRIORITY_FACTOR_ATTRIBUTE, QUEUES_MAX,
+    READABLE, RETENTION_ATTRIBUTE, TopicConfig, WRITABLE,
 };
 
 /// Maximum number of topics or groups in one request.
@@ -73,7 +74,8 @@ fn change_attributes(attributes: &mut Attributes, changes: Option<AttributeChang
     }
 }
 
-/// Validates all definitions of a request, and only then stores them.
+/// Validates all definitions of a request, and only then stores them. They apply to all logs, but
+/// only the addressed log gets a topic that it lacks.
 async fn store_definitions<T>(
     messages: &MessageLog,
     definitions: Vec<T>,
@@ -85,17 +87,30 @@ async fn store_definitions<T>(
         )));
     }
 
+    let logs = messages.all_logs();
+    for log in &logs {
+        log.catch_up().await;
+    }
     let commands = definitions
         .into_iter()
         .map(|definition| command(messages, definition));
-    for batch in commands
-        .collect::<Result<Vec<_>, _>>()?
-        .chunks(SUBMIT_BATCH_SIZE)
-    {
-        messages.submit_all(batch.to_vec()).await?;
-    }
+    let commands = commands.collect::<Result<Vec<_>, _>>()?;
 
-    messages.catch_up().await;
+    for log in logs {
+        let is_addressed = log.settings().number == messages.settings().number;
+        let mut commands = commands.clone();
+        commands.retain(|command| match command {
+            Command::Topic(config) => {
+                is_addressed || log.state().lock().topic(&config.name).is_some()
+            }
+            _ => true,
+        });
+
+        for batch in commands.chunks(SUBMIT_BATCH_SIZE) {
+            log.submit_all(batch.to_vec()).await?;
+        }
+        log.catch_up().await;
+    }
     Ok(Reply::ok())
 }
 
@@ -103,12 +118,19 @@ fn topic_command(messages: &MessageLog, topic: TopicDefinition) -> Result<Comman
     let name = topic.topic_name;
     check_topic(&name).map_err(invalid_parameter)?;
 
-    let state = messages.state().lock();
-    let stored_attributes = state
-        .topic(&name)
-        .map(|stored| stored.config.attributes.clone());
-    drop(state);
+    let stored = messages.topic_definition(&name);
+    let is_added = messages.state().lock().topic(&name).is_none();
+    let moves_keys =
+        |stored: &TopicConfig| is_added || stored.write_queues != topic.write_queue_nums;
+    if stored.as_ref().is_some_and(moves_keys) {
+        tracing::warn!(
+            topic = name,
+            "an admin tool changes the number of queues: new messages of a key can overtake its \
+             unconsumed ones"
+        );
+    }
 
+    let stored_attributes = stored.map(|stored| stored.attributes);
     let mut config = TopicConfig {
         read_queues: topic.read_queue_nums,
         write_queues: topic.write_queue_nums,
@@ -124,6 +146,14 @@ fn topic_command(messages: &MessageLog, topic: TopicDefinition) -> Result<Comman
 
     change_attributes(&mut config.attributes, topic.attributes);
     config.attributes.remove(SYSTEM_ATTRIBUTE);
+    match config.message_type() {
+        "LITE" => return Err(invalid_parameter(LITE_REJECTION)),
+        PRIORITY if !messages.state().lock().has_version_7() => {
+            let reason = "priority topics are available after all members are upgraded";
+            return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
+        }
+        _ => {}
+    }
     if let Some(hours) = config.attributes.get(RETENTION_ATTRIBUTE)
         && !hours.parse().is_ok_and(|hours: i64| hours >= -1)
     {
@@ -137,8 +167,8 @@ fn topic_command(messages: &MessageLog, topic: TopicDefinition) -> Result<Comman
 
 pub(super) async fn set_topic(messages: &MessageLog, request: &Request) -> HandlerResult {
     // The header has the changes as `+name=value,-name`.
-    let changes = request.optional_field("attributes").unwrap_or_default();
-    let changes = changes.split(',').map(|change| {
+    let changes_text = request.optional_field("attributes").unwrap_or_default();
+    let changes = changes_text.split(',').map(|change| {
         let (key, value) = change.split_once('=').unwrap_or((change, ""));
         (key.to_owned(), Some(value.to_owned()))
     });
@@ -151,6 +181,9 @@ pub(super) async fn set_topic(messages: &MessageLog, request: &Request) -> Handl
         order: request.parse_field_or("order", false)?,
         attributes: Some(changes.cold_collect()),
     };
+    if changes_text.contains(PRIORITY) {
+        messages.wait_for_version(Broker::has_version_7).await;
+    }
     store_definitions(messages, vec![topic], topic_command).await
 }
 
@@ -173,14 +206,17 @@ fn group_command(messages: &MessageLog, group: GroupDefinition) -> Result<Comman
     let name = group.group_name;
     check_group(&name).map_err(invalid_parameter)?;
 
-    let state = messages.state().lock();
-    let stored_attributes = state
-        .group(&name)
-        .map(|stored| stored.config.attributes.clone());
-    drop(state);
-
-    let mut attributes = stored_attributes.unwrap_or_default();
+    let stored = messages.group_definition(&name);
+    let mut attributes = stored.map(|stored| stored.attributes).unwrap_or_default();
     change_attributes(&mut attributes, group.attributes);
+    if let Some(factor) = attributes.get(PRIORITY_FACTOR_ATTRIBUTE)
+        && !factor.parse().is_ok_and(|percent: u8| percent <= 100)
+    {
+        return Err(invalid_parameter(format!(
+            "invalid {PRIORITY_FACTOR_ATTRIBUTE} {factor:?} of group {name}: use a number from 0 to 100"
+        )));
+    }
+
     let defaults = GroupConfig::new(&name);
     let retries_max = group.retry_max_times.filter(|max| *max >= 0);
     Ok(Command::Group(GroupConfig {

@@ -279,10 +279,15 @@ pub(super) async fn clone_offsets(messages: &MessageLog, request: &Request) -> H
 pub(super) fn groups_of_topic(messages: &MessageLog, request: &Request) -> HandlerResult {
     let topic = request.text_field("topic")?;
     let state = messages.frozen_state();
-    let groups = state.groups().filter(|(_, group)| {
+    let online = messages.local_groups();
+
+    // A broadcasting group has no offsets, so only its connected members name the topic.
+    let groups = state.groups().filter(|(name, group)| {
+        let consumers = || messages.local_consumers(name).into_iter();
         group
             .all_progress()
             .any(|(consumed_topic, ..)| &**consumed_topic == topic)
+            || online.contains(*name) && consumers().any(|it| it.subscriptions.contains_key(topic))
     });
     let groups: Vec<&Name> = groups.map(|(name, _)| name).collect();
     Reply::json(&BTreeMap::from([("groupList", groups)]))
