@@ -4,7 +4,8 @@
     compare.py record LIBRARIES >observed/VERSION.tsv   prints the observations of the RocketMQ whose jars are in LIBRARIES
     compare.py check DIWAN [SCENARIO...]                compares the observations of a Diwan binary with the tables
 
-Diwan must behave as RocketMQ 5.5.0 does. observed/differences.tsv lists each exception with Diwan's result and the reason.
+Diwan must behave as RocketMQ 5.5.0 does. observed/differences.tsv lists each exception with Diwan's result, and names
+the row of the table in docs/guides/mq.md that gives the reason.
 """
 
 import argparse

@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import re
-import socket
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -84,14 +83,14 @@ def has_acl_2(libraries: Path) -> bool:
 
 
 @contextlib.contextmanager
-def rocketmq(libraries: Path, home: Path, settings: Mapping[str, object]) -> Iterator[Deployment]:
-    """Runs the name server and the broker whose jars are in `libraries`."""
-    if any(name != "lo" and _has_route(name) for _, name in socket.if_nameindex()):
-        raise RuntimeError("RocketMQ listens on all interfaces: run this script in a network namespace with only loopback")
+def rocketmq(libraries: Path, home: Path, settings: Mapping[str, object], ip: str = LOOPBACK) -> Iterator[Deployment]:
+    """Runs the name server and the broker whose jars are in `libraries`. They advertise the address `ip`."""
+    if _has_outside_route():
+        raise RuntimeError("RocketMQ listens on all interfaces: run this script in a network namespace without outside access")
 
     names_port = free_port()
-    deployment = Deployment(f"{LOOPBACK}:{names_port}", "broker-a")
-    identity = {"namesrvAddr": deployment.name_server, "brokerName": deployment.broker_name, "brokerIP1": LOOPBACK, "brokerIP2": LOOPBACK}
+    deployment = Deployment(f"{ip}:{names_port}", "broker-a")
+    identity = {"namesrvAddr": deployment.name_server, "brokerName": deployment.broker_name, "brokerIP1": ip, "brokerIP2": ip}
     acl = ACL_2_SETTINGS if has_acl_2(libraries) else {"aclEnable": "true"}
     # The broker also listens on two ports next to its own.
     broker_settings = {**identity, **TEST_SETTINGS, **acl, **settings, "listenPort": free_port(-2, 1)}
@@ -105,8 +104,10 @@ def rocketmq(libraries: Path, home: Path, settings: Mapping[str, object]) -> Ite
         yield deployment
 
 
-def _has_route(interface: str) -> bool:
-    return interface in Path("/proc/net/route").read_text().split()
+def _has_outside_route() -> bool:
+    """Ignores blackholes, whose interface is `*`, and the links to the hosts of namespaces.py."""
+    routes = Path("/proc/net/route").read_text().splitlines()[1:]
+    return any(not re.fullmatch(r"lo|\*|host\d+", route.split()[0]) for route in routes)
 
 
 def _start_jvm(libraries: Path, home: Path, role: str, settings: Mapping[str, object]) -> Server:
