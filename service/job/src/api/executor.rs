@@ -223,6 +223,11 @@ impl ExecutorHandle<'_> {
         let mut protocol_changes = 0;
         loop {
             let (status, body) = self.exchange(protocol, token, method, run, body).await?;
+            // No executor uses these statuses, so the body says nothing about its protocol.
+            if matches!(status.as_u16(), 502..=504) {
+                return Err(self.invalid_response(status));
+            }
+
             // The common case, an accepted run, needs no JSON parsing.
             if run.is_some() && protocol != Protocol::Hessian && is_success(&body) {
                 return Ok(ExecutorResponse {
@@ -260,20 +265,25 @@ impl ExecutorHandle<'_> {
                 continue;
             }
 
-            return reply.ok_or_else(|| {
-                self.caller.invalid_responses.fetch_add(1, Relaxed);
-                let message = format!(
-                    "{}: HTTP {status} with a body that is not an executor response",
-                    self.address
-                );
-                // After a 4xx status the request was not executed. After any other, it may have
-                // been.
-                if status.is_client_error() {
-                    CallError::NotSent(message)
-                } else {
-                    CallError::NoAnswer(message)
-                }
-            });
+            return reply.ok_or_else(|| self.invalid_response(status));
+        }
+    }
+
+    /// Counts a response that does not come from an executor, and returns the error for it.
+    fn invalid_response(&self, status: StatusCode) -> CallError {
+        self.caller.invalid_responses.fetch_add(1, Relaxed);
+        let message = format!(
+            "{}: HTTP {status} with a body that is not an executor response",
+            self.address
+        );
+
+        // After a 4xx status the request was not executed. After any other, it may have been.
+        if status.is_client_error() {
+            CallError::NotSent(message)
+        } else if status.is_server_error() {
+            CallError::Gateway(message)
+        } else {
+            CallError::NoAnswer(message)
         }
     }
 

@@ -36,6 +36,10 @@ pub(super) enum CallError {
     /// The peer may have received the request.
     #[error("{0}")]
     NoAnswer(String),
+    /// A gateway in front of the peer has responded with a server error. It may have forwarded the
+    /// request.
+    #[error("{0}")]
+    Gateway(String),
 }
 
 /// The URL of an executor or of a receiver of alarms.

@@ -24,6 +24,8 @@ use crate::state::{
 const EXECUTOR_SEARCH_INTERVAL: Duration = Duration::from_millis(200);
 /// Delay before a run is offered to a busy executor again.
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Time for which a run that a gateway has failed waits for a sign that the executor has it.
+const GATEWAY_GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// Part of the Java executor's response if the run is already in its queue. The response starts
 /// with "repeate" from 2.1.0 to 3.4.0, and with "repeat" since 3.4.1.
 ///
@@ -58,6 +60,16 @@ enum OfferResult {
     /// The executor cannot accept the run before it has finished another one.
     Busy(Outcome),
     Rejected(Outcome),
+    /// A gateway has responded with this error. The executor behind it may have the run.
+    GatewayError(String),
+}
+
+/// The result of offering a run to all executors.
+enum SearchResult {
+    /// The command that records the outcome.
+    Settled(Command),
+    /// A gateway has failed a run that follows XXL-JOB's rules.
+    GatewayError { executor: String, error: String },
 }
 
 impl OfferResult {
@@ -68,6 +80,7 @@ impl OfferResult {
             Self::Unavailable(_) => "unavailable",
             Self::Busy(_) => "busy",
             Self::Rejected(_) => "rejected",
+            Self::GatewayError(_) => "gateway error",
         }
     }
 }
@@ -121,12 +134,23 @@ impl RunDispatcher {
             is_repeated,
             ..pending
         };
-        let outcome = self.offer_to_executors(&trigger, search_start).await;
+        let search_result = self.offer_to_executors(&trigger, search_start).await;
         // Let the job's next run proceed, and tell it whether this one found no executor.
         guard.leave_queue(matches!(
-            outcome,
-            Some(Command::Refused { executor: None, .. })
+            search_result,
+            Some(SearchResult::Settled(Command::Refused {
+                executor: None,
+                ..
+            }))
         ));
+
+        let outcome = match search_result {
+            None => None,
+            Some(SearchResult::Settled(outcome)) => Some(outcome),
+            Some(SearchResult::GatewayError { executor, error }) => {
+                Some(Box::pin(self.settle_gateway_error(&trigger, executor, error)).await)
+            }
+        };
 
         let watch = SentRun::new(&trigger, guard);
         match outcome {
@@ -148,6 +172,35 @@ impl RunDispatcher {
         }
 
         let _ = self.watched.send(watch);
+    }
+
+    /// Returns the command that fails a run after a gateway's error, unless the executor has it.
+    ///
+    /// XXL-JOB fails the trigger, but does not retry a run whose success arrives before its next
+    /// scan. Here, a result that arrives within the grace period makes the log reject the command.
+    ///
+    /// Source (2.5.0): `findFailJobLogIds` in
+    /// xuxueli/xxl-job:xxl-job-admin/src/main/resources/mybatis-mapper/XxlJobLogMapper.xml
+    async fn settle_gateway_error(
+        &self,
+        RunDispatch { run, spec, .. }: &RunDispatch,
+        executor: String,
+        error: String,
+    ) -> Command {
+        sleep(GATEWAY_GRACE_PERIOD).await;
+
+        let handle = self.caller.executor(&spec.app, &executor);
+        if handle.has_started_run(run.id, run.due_ms).await {
+            return Command::Sent {
+                run: run.id,
+                executor,
+            };
+        }
+        Command::Refused {
+            run: run.id,
+            executor: Some(executor),
+            outcome: Outcome::new(500, error),
+        }
     }
 
     async fn record_outcome(&self, trigger: &RunDispatch, outcome: Command) {
@@ -226,13 +279,14 @@ impl RunDispatcher {
     }
 
     /// Offers a run to executors, in rounds until one accepts or rejects it or the search times
-    /// out. Returns the command that records the outcome, or `None` if the run was resolved in the
-    /// meantime.
+    /// out. Returns `None` if the run was resolved in the meantime.
     async fn offer_to_executors(
         &self,
         trigger: &RunDispatch,
         search_start: Instant,
-    ) -> Option<Command> {
+    ) -> Option<SearchResult> {
+        use SearchResult::Settled;
+
         let run = trigger.run.id;
         let app = &trigger.spec.app;
         let mut deadline = search_start + Duration::from_millis(LATE_MS);
@@ -245,7 +299,7 @@ impl RunDispatcher {
             if trigger.is_repeated
                 && let Some(executor) = Box::pin(self.find_executor_with_run(trigger)).await
             {
-                return Some(Command::Sent { run, executor });
+                return Some(Settled(Command::Sent { run, executor }));
             }
 
             let mut pause = EXECUTOR_SEARCH_INTERVAL;
@@ -273,18 +327,30 @@ impl RunDispatcher {
                 );
 
                 match offer_result {
-                    OfferResult::Accepted => {
-                        return Some(Command::Sent {
+                    OfferResult::GatewayError(error)
+                        if self
+                            .host
+                            .state()
+                            .lock()
+                            .fails_on_gateway_error(&trigger.run) =>
+                    {
+                        return Some(SearchResult::GatewayError {
+                            executor: address,
+                            error,
+                        });
+                    }
+                    OfferResult::Accepted | OfferResult::GatewayError(_) => {
+                        return Some(Settled(Command::Sent {
                             run,
                             executor: address,
-                        });
+                        }));
                     }
                     OfferResult::Unavailable(reason) => {
                         last_unavailable_reason = Some(reason);
                         continue;
                     }
                     OfferResult::Busy(outcome) if block == Block::DiscardLater => {
-                        return Some(self.skip_command(trigger, address, outcome));
+                        return Some(Settled(self.skip_command(trigger, address, outcome)));
                     }
                     OfferResult::Busy(_) => pause = BUSY_RETRY_DELAY,
                     // The Go and Node.js executors have no queue. One that is idle now may have
@@ -292,11 +358,11 @@ impl RunDispatcher {
                     OfferResult::Rejected(_)
                         if block == Block::SerialExecution && !was_declined => {}
                     OfferResult::Rejected(outcome) => {
-                        return Some(Command::Refused {
+                        return Some(Settled(Command::Refused {
                             run,
                             executor: Some(address),
                             outcome,
-                        });
+                        }));
                     }
                 }
 
@@ -316,11 +382,11 @@ impl RunDispatcher {
                         format!("lanes or drains exclude all executors of {app:?} from this job")
                     }
                 });
-                return Some(Command::Refused {
+                return Some(Settled(Command::Refused {
                     run,
                     executor: None,
                     outcome: Outcome::new(500, reason),
-                });
+                }));
             }
 
             sleep(pause).await;
@@ -457,6 +523,11 @@ async fn offer_run(
             }
         }
         Err(CallError::NotSent(reason)) => OfferResult::Unavailable(reason),
+        Err(CallError::Gateway(error)) => {
+            let run = trigger.run.id;
+            tracing::warn!(run, %error, "a gateway has failed the request: the executor may or may not have started the run");
+            OfferResult::GatewayError(error)
+        }
         // The executor may have started the run, so sending it again could run it twice.
         Err(CallError::NoAnswer(error)) => {
             let run = trigger.run.id;

@@ -12,6 +12,13 @@ impl Scheduler {
         self.has_version_4() && self.job_of_run(run).is_some_and(Job::has_xxl_rules)
     }
 
+    /// Returns whether a run fails if a gateway responds with an error in place of its executor.
+    /// Any other run waits for a result, because it must not be sent twice.
+    pub fn fails_on_gateway_error(&self, run: &Run) -> bool {
+        // A workflow never treats an uncertain outcome as a failure.
+        run.step.is_none() && self.retries_like_xxl_job(run)
+    }
+
     /// Returns whether a run is retried if it ends in `state`.
     pub(super) fn is_retried(&self, run: &Run, spec: &Spec, state: RunState) -> bool {
         if run.is_orphan {
