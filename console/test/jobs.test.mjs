@@ -189,3 +189,12 @@ test("a workflow is created, drawn, approved and continued after a failure", asy
 
 test("the pages of jobs are accessible", (page) =>
   checkPages(page, ["/jobs", "/jobs/settle?tab=definition", "/runs", `/runs/${failed.id}`, "/executors"]));
+
+test("the list shows the cluster's time zone, which a new job uses", async (page) => {
+  await node.api("PUT", "/job/v1/zone", { zone: "Asia/Tokyo" });
+  await open(page, "/jobs");
+  await shows(page, "the cluster's time zone, Asia/Tokyo");
+
+  const dialog = await openDialog(page, "Create job");
+  assert.equal(await dialog.getByLabel("Time zone").inputValue(), "Asia/Tokyo");
+});

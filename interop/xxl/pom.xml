@@ -8,7 +8,7 @@
 
   <properties>
     <xxl.version>3.3.2</xxl.version>
-    <!-- Release 2.1 has another API for handlers, and needs src/release21/java. -->
+    <!-- Release 2.1 has another API for handlers, and needs src/release21/java. src/release35/java tests the job API. -->
     <xxl.sources>src/main/java</xxl.sources>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -35,6 +35,12 @@
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <version>3.11.0</version>
+        <configuration>
+          <compilerArgs>
+            <arg>-Xlint</arg>
+            <arg>-Werror</arg>
+          </compilerArgs>
+        </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>

@@ -24,7 +24,7 @@ pub const TOKEN: &str = "secret";
 
 /// A node with its own port for executors.
 pub struct SchedulerNode {
-    node: Node,
+    pub node: Node,
     pub admin: String,
 }
 
@@ -46,16 +46,43 @@ impl SchedulerNode {
         Self { node, admin }
     }
 
+    /// Starts a cluster of one node, and waits until its logs have their newest versions.
+    pub fn start_upgraded(root: &Path, keys: &str) -> Self {
+        let id = free_address();
+        let server = Self::start_with(root, &id, &id, keys);
+        server.wait_for_api();
+        server.node.wait_for_upgrade();
+        server
+    }
+
+    /// Sends a request with an access token to the executors' port.
+    pub fn send_with_token(&self, token: &str, request: &str, body: &str) -> (u16, Value) {
+        let headers = format!("Host: localhost\r\nXXL-JOB-ACCESS-TOKEN: {token}\r\n");
+        let (status, body) = raw_http_request(&self.admin, request, &headers, body).unwrap();
+        (status, serde_json::from_str(&body).unwrap_or_default())
+    }
+
+    /// Creates or replaces the group of an application, and returns its ID.
+    pub fn put_group(&self, app: &str, addresses: &[&str]) -> u64 {
+        let body = json!({ "addresses": addresses }).to_string();
+        let group = self
+            .node
+            .wait_for_ok(&format!("PUT /job/v1/groups/{app}"), &body);
+        serde_json::from_str::<Value>(&group).unwrap()["id"]
+            .as_u64()
+            .unwrap()
+    }
+
     #[track_caller]
     fn wait_for_api(&self) {
         self.node.wait_for_ok("GET /job/v1/jobs", "");
     }
 
-    fn job_cli(&self, arguments: &[&str]) -> (i32, String, String) {
+    pub fn job_cli(&self, arguments: &[&str]) -> (i32, String, String) {
         self.node.cli(&[&["job"], arguments].concat())
     }
 
-    fn job_cli_ok(&self, arguments: &[&str]) -> String {
+    pub fn job_cli_ok(&self, arguments: &[&str]) -> String {
         let (code, out, err) = self.job_cli(arguments);
         assert_eq!(code, 0, "{arguments:?}: {out}{err}");
         out
@@ -71,7 +98,7 @@ impl SchedulerNode {
 
     /// Waits until the runs of a job satisfy `wanted`.
     #[track_caller]
-    fn wait_for_runs(&self, job: &str, wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
+    pub fn wait_for_runs(&self, job: &str, wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
         eventually_value(|| self.fetch_runs(job), |runs| wanted(runs))
     }
 }

@@ -193,3 +193,26 @@ impl Executor {
         *deliveries
     }
 }
+
+/// Serves requests with `respond`, which gets the head and the body, and returns the status and the
+/// body of the response. Returns the URL.
+pub fn serve_requests(
+    mut respond: impl FnMut(&str, &Value) -> (u16, String) + Send + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("http://{}/", listener.local_addr().unwrap());
+
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            if let Some((head, body)) = read_request(&stream) {
+                let (status, body) = respond(&head, &body);
+                let length = body.len();
+                let _ = write!(
+                    stream,
+                    "HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n{body}"
+                );
+            }
+        }
+    });
+    address
+}

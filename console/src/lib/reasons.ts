@@ -56,7 +56,7 @@ export const reasons = defineMessages({
   missing_field: [(a: Args) => `The field “${english(a.field)}” is required.`, (a) => `“${chinese(a.field)}”为必填项。`],
   invalid_field: [(a: Args) => `The field “${english(a.field)}” has an invalid value.`, (a) => `“${chinese(a.field)}”的值无效。`],
   invalid_cron: ["The cron expression is invalid.", "Cron 表达式无效。"],
-  unknown_time_zone: [(a: Args) => `The time zone ${a.zone} is unknown.`, (a) => `未知的时区 ${a.zone}。`],
+  unknown_time_zone: [(a: Args) => `The time zone ${a.zone} is unknown. Use a name such as Asia/Shanghai.`, (a) => `未知的时区 ${a.zone}。请使用 Asia/Shanghai 这样的名称。`],
   never_due: ["The schedule has no fire time in the future.", "该调度配置在未来不会触发。"],
   job_cycle: [(a: Args) => `The child jobs would trigger ${a.name} again.`, (a) => `子任务会再次触发 ${a.name}，形成循环。`],
   run_finished: [(a: Args) => `Run ${a.id} has already finished.`, (a) => `调度记录 ${a.id} 已结束。`],

@@ -214,6 +214,20 @@ impl Principal {
         Self::user(id, user)
     }
 
+    /// Returns the holder of an application's job token, which may manage the jobs of `apps`.
+    pub fn job_token<'a>(appname: &str, apps: impl Iterator<Item = &'a str>) -> Self {
+        let grant = |app: &str| Grant {
+            namespace: JOBS_NAMESPACE.to_owned(),
+            group: app.to_owned(),
+            writes: true,
+        };
+        let user = User {
+            grants: apps.filter(|app| *app != ANY).map(grant).collect(),
+            ..User::default()
+        };
+        Self::user(&format!("job-token:{appname}"), user)
+    }
+
     pub(crate) fn user(name: &str, mut user: User) -> Self {
         // A principal may appear in a log, so it records only whether there is a password.
         if !user.password.is_empty() {

@@ -1,5 +1,6 @@
 //! Job schedules and the computation of due times.
 
+use diwan_wire_xxl::UnknownZone;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -9,6 +10,9 @@ use crate::state::{Command, LATE_MS, Misfire};
 
 /// Number of due times computed per plan.
 const TIMES_PER_PLAN: usize = 32;
+/// Maximum number of missed due times of a cron expression that one plan counts. Each takes an
+/// evaluation, and all jobs are planned together after an outage.
+const MISSED_COUNT_MAX: usize = 1_000;
 /// Minimum period or delay of a schedule, in milliseconds.
 const PERIOD_MS_MIN: u64 = 100;
 const PERIOD_MS_MAX: u64 = 100 * 366 * 24 * 3_600_000;
@@ -63,8 +67,8 @@ pub enum ScheduleError {
     #[error("schedule.cron: {0}")]
     Cron(#[from] CronError),
     /// The time zone is unknown.
-    #[error("schedule.zone: unknown time zone {0:?}")]
-    Zone(String),
+    #[error("schedule.zone: {0}")]
+    Zone(#[from] UnknownZone),
     /// The period or delay is out of range.
     #[error("schedule.{0}: must be between 100 ms and 100 years")]
     Period(&'static str),
@@ -104,6 +108,16 @@ impl Timing {
         }
     }
 
+    /// Counts the due times from `first_ms`, which is one of them, until just before `end_ms`.
+    fn count_until(&self, first_ms: u64, end_ms: u64) -> u64 {
+        if let Self::Every(period_ms) = self {
+            return (end_ms - first_ms).div_ceil(*period_ms);
+        }
+        let times = std::iter::successors(Some(first_ms), |due_ms| self.next(*due_ms));
+        let missed = times.take_while(|due_ms| *due_ms < end_ms);
+        missed.take(MISSED_COUNT_MAX).count() as u64
+    }
+
     /// Returns the first due time after `now_ms` for a job that is decided up to `after_ms`.
     fn next_from(&self, after_ms: u64, now_ms: u64) -> Option<u64> {
         match self {
@@ -118,6 +132,10 @@ impl Timing {
 }
 
 impl Schedule {
+    pub(crate) fn is_cron_without_zone(&self) -> bool {
+        self.cron.is_some() && self.zone.is_none()
+    }
+
     /// Validates and parses the schedule.
     ///
     /// # Errors
@@ -136,9 +154,7 @@ impl Schedule {
         match (&self.cron, self.every_ms, self.delay_ms, self.at) {
             (None, None, None, None) => Ok(Timing::OnDemand),
             (Some(cron), None, None, None) => {
-                let name = self.zone.as_deref().unwrap_or("UTC");
-                let zone = TimeZone::get(name);
-                let zone = zone.map_err(|_| ScheduleError::Zone(name.to_owned()))?;
+                let zone = diwan_wire_xxl::find_zone(self.zone.as_deref().unwrap_or("UTC"))?;
                 Ok(Timing::Cron(Box::new(cron.parse()?), zone))
             }
             (None, Some(every), None, None) => Ok(Timing::Every(period("every_ms", every)?)),
@@ -167,10 +183,11 @@ pub struct PlanRequest {
 }
 
 impl PlanRequest {
-    /// Computes the due times. Only the first missed time is reported, unless the misfire policy
-    /// runs all of them.
+    /// Computes the due times. Missed times are reported as the first one and their number, unless
+    /// the misfire policy runs all of them.
     pub fn compute_plan(&self) -> Command {
         let mut missed_ms = None;
+        let mut missed_count = 0;
         let mut times = Vec::new();
         match self.schedule.timing() {
             Ok(timing) => {
@@ -182,6 +199,7 @@ impl PlanRequest {
                     && self.misfire != Misfire::FireAll
                 {
                     missed_ms = Some(first);
+                    missed_count = timing.count_until(first, late_before_ms);
                     next = timing.next_from(self.after_ms, late_before_ms - 1);
                 }
 
@@ -203,6 +221,7 @@ impl PlanRequest {
             version: self.version,
             after_ms: self.after_ms,
             missed_ms,
+            missed_count,
             is_over: times.len() < TIMES_PER_PLAN,
             times,
             now_ms: self.now_ms,

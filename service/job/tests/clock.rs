@@ -14,7 +14,7 @@ const YEAR_MS: u64 = 366 * 24 * HOUR_MS;
 #[test]
 fn due_times_without_a_leader_follow_the_misfire_policy() {
     for (misfire, dues, missed) in [
-        (Misfire::DoNothing, vec![1], 1),
+        (Misfire::DoNothing, vec![1], 359),
         (Misfire::FireOnceNow, vec![1, 2], 0),
         (Misfire::FireAll, (1..=361).collect(), 0),
     ] {

@@ -1,6 +1,7 @@
 //! All integration tests of this crate, in one binary so that it is linked only once.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod app_tokens;
 mod catch_up;
 mod changes;
 mod clock;

@@ -45,6 +45,7 @@ pub fn import_jobs(
 ) -> CommandResult {
     let groups = vec![executor_group(4, "bank", &["http://b/", "http://a/"])];
     harness.apply(Command::Import(Box::new(Import {
+        zone: None,
         groups,
         jobs: jobs.to_vec(),
         renumber,
@@ -169,7 +170,7 @@ fn a_past_start_runs_each_due_time_once_and_later_misfires_apply_again() {
     run_for(&mut harness, 5);
     assert_eq!(
         (harness.due_periods(), harness.poll_job().missed()),
-        (vec![1, 2, 3, 4, 5, 6, 10], 1)
+        (vec![1, 2, 3, 4, 5, 6, 10], 3)
     );
 }
 
@@ -211,6 +212,7 @@ fn only_a_repeated_import_changes_the_executors_of_imported_jobs() {
         .unwrap();
 
         let result = harness.apply(Command::Import(Box::new(Import {
+            zone: None,
             groups: vec![executor_group(4, "bank", &[address])],
             jobs: vec![second],
             renumber: false,

@@ -8,7 +8,7 @@ use crate::harness::{START_MS, SchedulerHarness};
 #[test]
 fn missed_due_times_follow_the_misfire_policy() {
     for (misfire, dues, missed) in [
-        (Misfire::DoNothing, vec![1, 361], 1),
+        (Misfire::DoNothing, vec![1, 361], 359),
         (Misfire::FireOnceNow, vec![1, 2, 361], 0),
         (Misfire::FireAll, (1..=361).collect(), 0),
     ] {
@@ -23,6 +23,25 @@ fn missed_due_times_follow_the_misfire_policy() {
         // The fixed rate keeps its phase.
         harness.advance_time(10_000);
         assert_eq!(harness.due_periods().last(), Some(&362));
+    }
+}
+
+#[test]
+fn each_missed_due_time_of_a_cron_expression_is_counted_from_version_5() {
+    for (version, outage_s, missed) in [(4, 48, 1), (5, 48, 4), (5, 1_000_000, 1_000)] {
+        let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+        harness.version = version;
+        harness.put_poll_job(Spec {
+            schedule: Schedule {
+                cron: Some("0/10 * * * * ?".into()),
+                ..Schedule::default()
+            },
+            ..Spec::default()
+        });
+
+        harness.advance_time(outage_s * 1_000);
+        assert_eq!(harness.poll_job().missed(), missed, "version {version}");
+        assert_eq!(harness.state.totals().missed, 1);
     }
 }
 
@@ -125,6 +144,7 @@ fn ten_thousand_jobs_that_are_due_at_one_moment_all_run() {
             version: 1,
             after_ms: START_MS,
             missed_ms: None,
+            missed_count: 0,
             times: vec![at_ms],
             is_over: true,
             now_ms: START_MS,

@@ -106,6 +106,12 @@ pub trait Running: Send + Sync {
         Vec::new()
     }
 
+    /// Describes each credential of the role that allows more than its holders may need, and the
+    /// remedy. `diwan security check` prints them.
+    fn security_notes(&self) -> Task<'_, Vec<String>> {
+        Box::pin(async { Vec::new() })
+    }
+
     /// Returns the status of each log's archive.
     fn archives(&self) -> Vec<(&'static str, Status)> {
         Vec::new()

@@ -143,9 +143,13 @@ fn convert_to_import(
     if zone.is_none() {
         eprintln!("note: cron expressions are read as UTC; --zone selects another time zone");
     }
-    database
+    let import = database
         .import(zone.unwrap_or("UTC"))
-        .map_err(|error| Error::XxlJob(name.to_owned(), error))
+        .map_err(|error| Error::XxlJob(name.to_owned(), error))?;
+    Ok(JobImport {
+        zone: zone.map(str::to_owned),
+        ..import
+    })
 }
 
 fn read_dump(name: &str) -> Result<Database, Error> {

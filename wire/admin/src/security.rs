@@ -60,6 +60,9 @@ pub enum Tls {
 pub struct SecurityReport {
     pub strict: bool,
     pub ports: Vec<PortReport>,
+    /// The credentials that allow more than their holders may need, each with its remedy.
+    #[serde(default)]
+    pub notes: Vec<String>,
     #[serde(default)]
     pub more: bool,
     pub total: Option<usize>,

@@ -110,7 +110,7 @@ impl Database {
     pub fn import(&self, zone: &str) -> Result<JobImport, ImportError> {
         let mut conversion = Conversion {
             zone_name: zone,
-            zone: TimeZone::get(zone).map_err(|_| ImportError::Zone(zone.to_owned()))?,
+            zone: crate::find_zone(zone)?,
             apps: BTreeMap::new(),
             import: JobImport::default(),
         };
@@ -190,7 +190,7 @@ impl Conversion<'_> {
             });
             if !row.text("access_token").is_empty() {
                 self.add_note(format!(
-                    "Group {id}: its access token is left out. All executors use job.access_token."
+                    "Group {id}: its access token is left out. Set it with `diwan job token set APP --stdin`."
                 ));
             }
         }

@@ -18,8 +18,8 @@ pub enum ImportError {
     NoJobs,
     #[error("there are no rows for the table xxl_job_group")]
     NoGroups,
-    #[error("unknown time zone {0:?}")]
-    Zone(String),
+    #[error(transparent)]
+    Zone(#[from] crate::UnknownZone),
 }
 
 /// A table of XXL-JOB with data that an import reads or reports.

@@ -8,7 +8,9 @@ mod database;
 mod dump;
 pub mod fuzz;
 pub mod rpc;
+mod zone;
 
 pub use convert::{RETRY_DELAY_MS, cron_fields, job_name, split_list};
 pub use database::{Database, ImportError, Table};
 pub use diwan_wire_sql_dump::Row;
+pub use zone::{UnknownZone, find_zone};

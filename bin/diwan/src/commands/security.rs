@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use diwan_core_terminal::format_table;
+use diwan_core_terminal::{format_table, replace_control_chars};
 use diwan_wire_admin::security::{PortReport, SecurityReport, Tls};
 
 use super::{Result, RunCommand};
@@ -61,6 +61,12 @@ fn format_report(report: &SecurityReport) -> String {
     } else {
         text += "\nExposed ports, and how to protect them:\n";
         text.extend(fixes);
+    }
+
+    if !report.notes.is_empty() {
+        text += "Shared credentials:\n";
+        let notes = report.notes.iter().map(|note| replace_control_chars(note));
+        text.extend(notes.map(|note| format!("  {note}\n")));
     }
 
     if !report.strict {

@@ -1,13 +1,13 @@
 <!-- @component Creates a job, or edits or duplicates the given one. -->
 <script lang="ts">
   import { common, Edit, get, links, navigate, path, put, scopes, url } from "../../lib";
-  import type { Job } from "../../lib/api";
+  import type { Job, JobZone } from "../../lib/api";
   import { Action } from "../../ui";
   import { fieldLabels, toCommand, toDefinition, toForm, type JobForm } from "./form";
   import JobFields from "./JobFields.svelte";
   import { m } from "./messages";
 
-  const { job, duplicate = false, small }: { job?: Job; duplicate?: boolean; small?: boolean } = $props();
+  const { job, clusterZone, duplicate = false, small }: { job?: Job; clusterZone?: string | null; duplicate?: boolean; small?: boolean } = $props();
   const isNew = $derived(!job || duplicate);
 
   const nameOf = (form: JobForm) => (isNew ? form.name.trim() : form.name);
@@ -18,12 +18,13 @@
     async read(form) {
       // A row of the list does not have the source of a script. Pausing a job is not a change of its definition.
       const source = await get<Job>(path`/job/v1/jobs/${form.name === job?.name ? form.name : nameOf(form)}`);
-      return { form: { ...toForm(source), paused: false }, version: source.version, source };
+      const { zone } = await get<JobZone>("/job/v1/zone");
+      return { form: { ...toForm(source, zone), paused: false }, version: source.version, source };
     },
   });
 
   function onopen() {
-    if (!job) return edit.start();
+    if (!job) return edit.start({ form: toForm(undefined, clusterZone), version: 0 });
     if (!duplicate) return edit.load({ name: job.name });
     return edit.load({ name: job.name }, ({ form, source }) => ({ form: { ...form, name: `${form.name}-copy`, paused: true }, version: 0, source }));
   }

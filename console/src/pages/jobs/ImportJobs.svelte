@@ -6,6 +6,8 @@
   import { m } from "./messages";
   import { browserZone, ZONES } from "./schedule";
 
+  const { clusterZone }: { clusterZone?: string | null } = $props();
+
   let files: FileList | undefined = $state();
   let options = $state({ zone: browserZone, replace: false, paused: true });
   let preview: DumpedJobs | undefined = $state.raw();
@@ -47,6 +49,11 @@
     return () => (isCurrent = false);
   });
 
+  function onopen() {
+    files = undefined;
+    options.zone = clusterZone ?? browserZone;
+  }
+
   const run = async () => (await send(false)).jobs.length;
 </script>
 
@@ -55,7 +62,7 @@
   title={m.importTitle}
   icon="upload"
   wide
-  onopen={() => (files = undefined)}
+  {onopen}
   command={cli("job", "import", file?.name ?? "dump.sql", { zone: options.zone, paused: options.paused })}
   invalid={!chosen.length}
   {run}

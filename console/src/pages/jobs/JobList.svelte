@@ -1,6 +1,6 @@
 <script lang="ts">
   import { common, fetched, links, pagedList, param } from "../../lib";
-  import type { ExecutorList, Job, JobList } from "../../lib/api";
+  import type { ExecutorList, Job, JobList, JobZone } from "../../lib/api";
   import { Badge, Page, Segmented, Select, Table, Time, type Column } from "../../ui";
   import EditJob from "./EditJob.svelte";
   import EditWorkflow from "./EditWorkflow.svelte";
@@ -24,6 +24,9 @@
     paused: { active: "false", paused: "true" }[status.value],
   }));
   const executors = fetched<ExecutorList>("/job/v1/executors");
+  const zone = fetched<JobZone>("/job/v1/zone");
+  const clusterZone = $derived(zone.data?.zone);
+  const subtitle = $derived(zone.data && (clusterZone ? m.clusterZone(clusterZone) : m.noClusterZone));
   const apps = $derived(new Set([app.value, ...[...(executors.data?.executors ?? []), ...(list.data?.jobs ?? [])].map((one) => one.app)]));
   const appOptions = $derived([...apps.add("")].sort().map((value) => ({ value, label: value || m.allApplications })));
   const statuses = [{ value: "", label: common.all }, ...(["active", "paused", "failing"] as const).map((value) => ({ value, label: m[value] }))];
@@ -38,8 +41,8 @@
   ]);
 </script>
 
-<Page {title}>
-  {#snippet actions()}{#if workflows}<EditWorkflow />{:else}<ImportJobs /><EditJob />{/if}{/snippet}
+<Page {title} {subtitle}>
+  {#snippet actions()}{#if workflows}<EditWorkflow />{:else}<ImportJobs {clusterZone} /><EditJob {clusterZone} />{/if}{/snippet}
   <Table
     label={title}
     {list}

@@ -69,8 +69,10 @@ function kindOf({ cron, every_ms, delay_ms, at }: JobSchedule): JobForm["kind"] 
   return at ? "at" : "none";
 }
 
-export function toForm(job?: Job): JobForm {
-  const schedule = job?.schedule ?? { cron: "0 0 2 * * ?", zone: browserZone };
+/** Returns the form of a job. A new cron schedule gets the cluster's time zone, or else the browser's. */
+export function toForm(job?: Job, clusterZone?: string | null): JobForm {
+  const defaultZone = clusterZone ?? browserZone;
+  const schedule = job?.schedule ?? { cron: "0 0 2 * * ?", zone: defaultZone };
   return {
     name: job?.name ?? "",
     app: job?.app ?? "",
@@ -80,7 +82,7 @@ export function toForm(job?: Job): JobForm {
     params: job?.params ?? "",
     kind: kindOf(schedule),
     cron: schedule.cron ?? "",
-    zone: schedule.zone ?? (schedule.cron ? "UTC" : browserZone),
+    zone: schedule.zone ?? (schedule.cron ? "UTC" : defaultZone),
     intervalSeconds: (schedule.every_ms ?? schedule.delay_ms ?? 60_000) / 1000,
     at: toTimeInput(schedule.at ? new Date(schedule.at).getTime() : undefined),
     route: job?.route ?? "FIRST",

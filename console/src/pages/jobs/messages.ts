@@ -40,6 +40,11 @@ export const m = defineMessages({
   cron: ["Cron", "Cron"],
   cronHint: ["Second, minute, hour, day, month, weekday and optional year.", "秒、分、时、日、月、周，年可省略。"],
   zone: ["Time zone", "时区"],
+  clusterZone: [(zone: string) => `New cron schedules use the cluster's time zone, ${zone}.`, (zone) => `新建的 Cron 调度使用集群时区 ${zone}。`],
+  noClusterZone: [
+    "The cluster has no time zone for jobs. An import or “diwan job zone set” sets one.",
+    "集群尚未设置任务时区。可通过导入或“diwan job zone set”设置。",
+  ],
   fixedRate: ["Fixed rate", "固定速度"],
   fixedDelay: ["Fixed delay", "固定延迟"],
   once: ["Once", "单次"],

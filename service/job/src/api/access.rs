@@ -11,21 +11,25 @@ use diwan_core_auth::{
 };
 use diwan_wire_admin::routes::declared_access;
 
-use super::{AccessTokens, TOKEN_HEADER};
+use super::tokens::TokenHolder;
+use super::{Jobs, TOKEN_HEADER};
+
+pub(super) const SHARED_TOKEN_DENIED: &str = "the executors' token may not manage jobs \
+    (job.token_manages_jobs = false); use the application's own token, log in as a user \
+    (job.login), or use the admin port";
 
 /// The callers that may manage jobs on the executor port.
 #[derive(Clone)]
 pub(crate) struct JobAccess {
     pub(crate) users: Authenticator,
     pub(crate) login: Login,
-    pub(crate) tokens: AccessTokens,
-    pub(crate) token_manages_jobs: bool,
+    pub(crate) jobs: Jobs,
 }
 
 impl JobAccess {
     /// Protects the routes below `/job/v1`.
     pub(crate) fn protect_routes(self, routes: Router) -> Router {
-        let is_open = !self.tokens.is_required();
+        let is_open = !self.jobs.tokens().is_required();
         let routes = routes.layer(from_fn_with_state(self, authorize_request));
         if is_open {
             return routes.layer(from_fn_with_state(LOCAL_ONLY, reject_foreign_pages));
@@ -33,12 +37,26 @@ impl JobAccess {
         routes
     }
 
-    pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
+    /// Returns the holder of the token in a request, if it has a valid one.
+    pub(super) fn token_holder(&self, headers: &HeaderMap) -> Option<TokenHolder> {
         let xxl_token = headers
             .get(TOKEN_HEADER)
             .and_then(|value| value.to_str().ok());
         let mut sent = xxl_token.into_iter().chain(bearer_token(headers));
-        sent.any(|sent| self.tokens.authenticate(sent.as_bytes()))
+        sent.find_map(|sent| self.jobs.identify(sent.as_bytes()))
+    }
+
+    /// Returns the rights of a token's holder, or `None` if it may not manage jobs.
+    pub(super) fn token_principal(&self, holder: &TokenHolder) -> Option<Principal> {
+        match holder {
+            TokenHolder::Shared => self
+                .jobs
+                .shared_token_manages_jobs
+                .then(Principal::unrestricted),
+            TokenHolder::Application(appname) => Some(self.jobs.with_state(|scheduler| {
+                Principal::job_token(appname, scheduler.groups().apps_with_appname(appname))
+            })),
+        }
     }
 }
 
@@ -47,24 +65,30 @@ async fn authorize_request(
     mut request: Request,
     next: Next,
 ) -> Response {
-    if access.has_token(request.headers()) {
-        if access.token_manages_jobs {
-            request.extensions_mut().insert(Principal::unrestricted());
-            return next.run(request).await;
-        }
-        let message = "the executors' token may not manage jobs (job.token_manages_jobs = false); \
-                   log in as a user (job.login), or use the admin port";
-        return json_rejection(StatusCode::FORBIDDEN, message);
+    let method = request.method();
+    let needed_access = declared_access(method.as_str(), request.uri().path());
+    let needed_access = needed_access.unwrap_or(Role::for_method(method).into());
+
+    if let Some(holder) = access.token_holder(request.headers()) {
+        let Some(principal) = access.token_principal(&holder) else {
+            return json_rejection(StatusCode::FORBIDDEN, SHARED_TOKEN_DENIED);
+        };
+
+        request.extensions_mut().insert(principal.clone());
+        let mut response = match principal.require_access(needed_access) {
+            Ok(()) => next.run(request).await,
+            Err(denied) => json_rejection(StatusCode::FORBIDDEN, &denied.to_string()),
+        };
+        // The audit log takes the caller from the response.
+        response.extensions_mut().insert(principal);
+        return response;
     }
 
-    if !access.login.is_enabled() && access.tokens.is_required() {
+    if !access.login.is_enabled() && access.jobs.tokens().is_required() {
         AuthError::InvalidToken.counted();
         return json_rejection(StatusCode::UNAUTHORIZED, "invalid access token");
     }
 
-    let method = request.method();
-    let needed_access = declared_access(method.as_str(), request.uri().path());
-    let needed_access = needed_access.unwrap_or(Role::for_method(method).into());
     access
         .login
         .admit(needed_access, json_rejection, request, next)

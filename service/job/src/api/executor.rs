@@ -2,21 +2,23 @@
 //!
 //! Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/openapi/ExecutorBiz.java
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use diwan_core_http::header::{HeaderName, HeaderValue};
 use diwan_core_http::{Request, StatusCode};
+use diwan_storage_service_host::State;
 use diwan_wire_xxl::rpc;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::http::{CallError, Endpoint, HttpClient};
-use super::tokens::{AccessTokens, TokenKind};
+use super::tokens::AccessTokens;
 use super::xxl_admin::TOKEN_HEADER;
-use crate::state::{Block, RunDispatch};
+use crate::state::{AppToken, Block, RunDispatch, Scheduler};
 
 /// XXL-JOB 3.5 rejects a request without the executor's application in this header.
 const APP_HEADER: HeaderName = HeaderName::from_static("xxl-job-appname");
@@ -66,6 +68,8 @@ pub(super) struct ExecutorClient(Arc<ClientState>);
 
 struct ClientState {
     tokens: AccessTokens,
+    /// The source of the applications' own tokens.
+    state: State<Scheduler>,
     invalid_responses: AtomicU64,
     client: HttpClient,
     /// The executors by address.
@@ -87,14 +91,17 @@ enum Protocol {
 struct Peer {
     endpoint: Result<Endpoint, String>,
     protocol: Mutex<Protocol>,
-    /// The token to try first. It changes when the executor rejects it during a rotation.
-    token: Mutex<TokenKind>,
+    /// The position of the token to try first, in [`AccessTokens::candidates`]. It changes when the
+    /// executor rejects that token during a rotation.
+    token_index: AtomicUsize,
 }
 
 /// One executor of an application.
 pub(super) struct ExecutorHandle<'a> {
     caller: &'a ClientState,
-    app: &'a str,
+    /// The name under which the executor registers.
+    appname: Cow<'a, str>,
+    own_token: Option<Arc<AppToken>>,
     pub(super) address: &'a str,
     peer: Arc<Peer>,
 }
@@ -118,9 +125,10 @@ pub(super) fn trace_id(job: u64, run: u64) -> String {
 }
 
 impl ExecutorClient {
-    pub(super) fn new(tokens: AccessTokens, client: HttpClient) -> Self {
+    pub(super) fn new(tokens: AccessTokens, state: State<Scheduler>, client: HttpClient) -> Self {
         Self(Arc::new(ClientState {
             tokens,
+            state,
             invalid_responses: AtomicU64::new(0),
             client,
             peers: Mutex::default(),
@@ -163,7 +171,19 @@ impl ExecutorClient {
         }
     }
 
+    /// Returns a handle for calls to an executor. The caller must not hold the state's lock.
     pub(super) fn executor<'a>(&'a self, app: &'a str, address: &'a str) -> ExecutorHandle<'a> {
+        let (appname, own_token) = {
+            let scheduler = self.0.state.lock();
+            let appname = scheduler.groups().appname(app);
+            let own_token = scheduler.app_tokens().get(appname).cloned();
+            if appname == app {
+                (Cow::Borrowed(app), own_token)
+            } else {
+                (Cow::Owned(appname.to_owned()), own_token)
+            }
+        };
+
         let mut peers = self.0.peers.lock();
         let peer = peers.get(address).cloned().unwrap_or_else(|| {
             if peers.len() >= PEERS_MAX {
@@ -172,7 +192,7 @@ impl ExecutorClient {
             let peer = Arc::new(Peer {
                 endpoint: Endpoint::new(address).map_err(|error| error.to_string()),
                 protocol: Mutex::new(Protocol::Run),
-                token: Mutex::new(TokenKind::Primary),
+                token_index: AtomicUsize::new(0),
             });
             peers.insert(address.to_owned(), peer.clone());
             peer
@@ -180,7 +200,8 @@ impl ExecutorClient {
 
         ExecutorHandle {
             caller: &self.0,
-            app,
+            appname,
+            own_token,
             address,
             peer,
         }
@@ -196,23 +217,30 @@ impl ExecutorHandle<'_> {
         run: Option<(u64, u64)>,
         body: &impl Serialize,
     ) -> Result<ExecutorResponse, CallError> {
-        let token = *self.peer.token.lock();
-        let response = self.call_with_token(token, method, run, body).await?;
+        let tokens = self.caller.tokens.candidates(self.own_token.as_deref());
+        let token_count = tokens.iter().flatten().count();
+        let mut index = self.peer.token_index.load(Relaxed) % token_count;
+        let mut attempts_left = token_count;
 
-        // After any other failure, the executor may have started the run.
-        if !(self.caller.tokens.is_rotating() && response.is_token_rejection()) {
-            return Ok(response);
+        loop {
+            let token = tokens[index].unwrap_or_default();
+            let response = self.call_with_token(token, method, run, body).await?;
+            attempts_left -= 1;
+
+            // After any other failure, the executor may have started the run.
+            if attempts_left == 0 || !response.is_token_rejection() {
+                return Ok(response);
+            }
+
+            index = (index + 1) % token_count;
+            self.peer.token_index.store(index, Relaxed);
         }
-
-        *self.peer.token.lock() = token.other();
-        // The call is boxed, so that the future of an ordinary run stays small.
-        Box::pin(self.call_with_token(token.other(), method, run, body)).await
     }
 
     /// Sends a request in the executor's protocol.
     async fn call_with_token(
         &self,
-        token: TokenKind,
+        token: &str,
         method: &str,
         run: Option<(u64, u64)>,
         body: &impl Serialize,
@@ -292,7 +320,7 @@ impl ExecutorHandle<'_> {
     async fn exchange(
         &self,
         protocol: Protocol,
-        token: TokenKind,
+        token: &str,
         method: &str,
         run: Option<(u64, u64)>,
         body: &impl Serialize,
@@ -303,7 +331,6 @@ impl ExecutorHandle<'_> {
             .as_ref()
             .map_err(|message| CallError::NotSent(message.clone()))?;
 
-        let token = self.caller.tokens.secret(token);
         let (path, body) = match protocol {
             Protocol::Hessian => (
                 "",
@@ -318,7 +345,7 @@ impl ExecutorHandle<'_> {
             headers.reserve(HEADER_CAPACITY);
         }
         request = request.header(const { HeaderName::from_static(TOKEN_HEADER) }, token);
-        if let Ok(app) = HeaderValue::from_str(self.app) {
+        if let Ok(app) = HeaderValue::from_str(&self.appname) {
             request = request.header(APP_HEADER, app);
         }
 
@@ -588,7 +615,7 @@ mod tests {
                 is_repeated: false,
             };
 
-            let caller = ExecutorClient::new(AccessTokens::default(), HttpClient::new(None));
+            let caller = new_client(AccessTokens::default());
             let reply = caller
                 .executor("a", &address)
                 .send_run(&trigger, Block::default())
@@ -605,7 +632,7 @@ mod tests {
     async fn hanging_executors_do_not_block_calls_to_other_executors() {
         const HANGING: usize = 8;
         let address = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
-        let caller = ExecutorClient::new(AccessTokens::default(), HttpClient::new(None));
+        let caller = new_client(AccessTokens::default());
         let timed_out = Arc::new(AtomicU64::new(0));
 
         // Each hanging executor accepts connections but never responds, and gets 400 calls.
@@ -686,8 +713,7 @@ mod tests {
         for rejection in WRONG_TOKEN_MESSAGES {
             let expected = Arc::new(Mutex::new(""));
             let (address, received) = start_checking_executor(expected.clone(), rejection).await;
-            let client =
-                ExecutorClient::new(AccessTokens::new("old", "new"), HttpClient::new(None));
+            let client = new_client(AccessTokens::new("old", "new"));
 
             // The executor is restarted with the token of each row.
             for (executor_token, expected_tokens, expected_code) in [
@@ -716,7 +742,7 @@ mod tests {
             let expected = Arc::new(Mutex::new("new"));
             let (address, received) = start_checking_executor(expected, rejection).await;
             let tokens = AccessTokens::new("old", accepted_token);
-            let client = ExecutorClient::new(tokens, HttpClient::new(None));
+            let client = new_client(tokens);
 
             let executor = client.executor("a", &address);
             let response = executor.call("run", Some((1, 7)), &()).await.unwrap();
@@ -724,6 +750,11 @@ mod tests {
             assert_eq!(response.message, rejection);
             assert_eq!(*received.lock(), ["old"]);
         }
+    }
+
+    fn new_client(tokens: AccessTokens) -> ExecutorClient {
+        let (state, _) = State::new(Scheduler::default(), None);
+        ExecutorClient::new(tokens, state, HttpClient::new(None))
     }
 
     async fn bind_listener() -> TcpListener {

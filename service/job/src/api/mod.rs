@@ -27,6 +27,7 @@ use std::time::Duration;
 use diwan_core_net::{ClientTls, Workers};
 use diwan_service_role::{LocalMetrics, LocalRouting};
 use diwan_storage_service_host::{Host, Options, SubmitError};
+use jiff::tz::TimeZone;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -76,6 +77,10 @@ pub struct Jobs {
     caller: ExecutorClient,
     mailer: Mailer,
     routing: Arc<LocalRouting>,
+    /// The value of `job.zone`, if it is set.
+    configured_zone: Option<Arc<str>>,
+    /// The value of `job.token_manages_jobs`.
+    shared_token_manages_jobs: bool,
     rejected_requests: Arc<AtomicU64>,
     rejected_forms: Arc<AtomicU64>,
 }
@@ -98,7 +103,7 @@ impl Jobs {
         mailer: Mailer,
         routing: Arc<LocalRouting>,
     ) -> io::Result<Self> {
-        let caller = ExecutorClient::new(tokens, HttpClient::new(trust));
+        let caller = ExecutorClient::new(tokens, options.state.clone(), HttpClient::new(trust));
         let executor_client = caller.clone();
         let queues = DispatchQueues::default();
 
@@ -192,9 +197,24 @@ impl Jobs {
             caller,
             mailer,
             routing,
+            configured_zone: None,
+            shared_token_manages_jobs: true,
             rejected_requests: Arc::default(),
             rejected_forms: Arc::default(),
         })
+    }
+
+    /// Applies the settings `job.zone` and `job.token_manages_jobs`.
+    pub(crate) fn with_settings(
+        self,
+        zone: Option<&TimeZone>,
+        shared_token_manages_jobs: bool,
+    ) -> Self {
+        Self {
+            shared_token_manages_jobs,
+            configured_zone: zone.and_then(TimeZone::iana_name).map(Arc::from),
+            ..self
+        }
     }
 
     /// Submits a change to the leader and returns its result.

@@ -1,9 +1,34 @@
-//! The access token of executors, and the second token that is valid during a rotation.
+//! The shared token of executors, the second one that is valid during a rotation, and the
+//! identification of a token's holder.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diwan_core_auth::constant_time_eq;
+
+use super::Jobs;
+use crate::state::{AppToken, OldToken};
+
+/// The caller that a valid token identifies.
+pub(super) enum TokenHolder {
+    /// The caller has `job.access_token` or `job.accepted_access_token`.
+    Shared,
+    /// The caller has the token of this application.
+    Application(String),
+}
+
+impl Jobs {
+    /// Returns the holder of a token, or `None` if the token is invalid.
+    pub(super) fn identify(&self, sent: &[u8]) -> Option<TokenHolder> {
+        if self.tokens().authenticate(sent) {
+            return Some(TokenHolder::Shared);
+        }
+
+        let tokens = self.with_state(|scheduler| scheduler.app_tokens().clone());
+        let app = tokens.owner(sent)?;
+        Some(TokenHolder::Application(app.to_owned()))
+    }
+}
 
 /// One of the two tokens of [`AccessTokens`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,13 +46,6 @@ impl TokenKind {
         match self {
             Self::Primary => "job.access_token",
             Self::Accepted => "job.accepted_access_token",
-        }
-    }
-
-    pub(super) fn other(self) -> Self {
-        match self {
-            Self::Primary => Self::Accepted,
-            Self::Accepted => Self::Primary,
         }
     }
 }
@@ -57,8 +75,27 @@ impl AccessTokens {
         &self.0[kind as usize]
     }
 
-    pub(super) fn secret(&self, kind: TokenKind) -> &str {
+    fn secret(&self, kind: TokenKind) -> &str {
         &self.token(kind).secret
+    }
+
+    /// Returns the tokens that the executors of an application may expect, the preferred one first.
+    ///
+    /// An application with its own token gets the shared one only while it moves away from that.
+    /// Otherwise its executor could learn the shared token by rejecting its own.
+    pub(super) fn candidates<'a>(&'a self, own: Option<&'a AppToken>) -> [Option<&'a str>; 3] {
+        let primary = Some(self.secret(TokenKind::Primary));
+        let accepted = Some(self.secret(TokenKind::Accepted)).filter(|it| !it.is_empty());
+        let Some(own) = own else {
+            return [primary, accepted, None];
+        };
+
+        let current = Some(own.secret.expose());
+        match &own.old {
+            None => [current, None, None],
+            Some(OldToken::Own(old)) => [current, Some(old.expose()), None],
+            Some(OldToken::Shared) => [current, primary, accepted],
+        }
     }
 
     /// Returns whether requests need a token.
@@ -71,11 +108,20 @@ impl AccessTokens {
         !self.secret(TokenKind::Accepted).is_empty()
     }
 
-    /// Returns whether `sent` is one of the tokens, and counts the request for that token.
-    pub(super) fn authenticate(&self, sent: &[u8]) -> bool {
+    fn find(&self, sent: &[u8]) -> Option<&Token> {
         let is_match =
             |token: &&Token| !token.secret.is_empty() && constant_time_eq(sent, &token.secret);
-        let Some(token) = self.0.iter().find(is_match) else {
+        self.0.iter().find(is_match)
+    }
+
+    /// Returns whether `text` is one of the tokens.
+    pub(super) fn contains(&self, text: &[u8]) -> bool {
+        self.find(text).is_some()
+    }
+
+    /// Returns whether `sent` is one of the tokens, and counts the request for that token.
+    fn authenticate(&self, sent: &[u8]) -> bool {
+        let Some(token) = self.find(sent) else {
             return false;
         };
 

@@ -17,8 +17,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::http::{Endpoint, InvalidAddress};
+use super::tokens::TokenHolder;
 use super::{Jobs, XxlRelease, callback};
-use crate::state::{Command, Scheduler};
+use crate::state::{Command, Executor, Rejection, Scheduler};
 
 /// Header that carries the access token, in both directions.
 pub const TOKEN_HEADER: &str = "xxl-job-access-token";
@@ -40,6 +41,12 @@ enum RequestError {
     Invalid(String),
     /// The log is unavailable, so the executor should retry.
     Log(SubmitError),
+}
+
+impl RequestError {
+    fn invalid(reason: impl ToString) -> Self {
+        Self::Invalid(reason.to_string())
+    }
 }
 
 /// Returns the routes for executors, with and without XXL-JOB's context path.
@@ -112,52 +119,96 @@ async fn execute_executor_request(
     token: &[u8],
     body: &[u8],
 ) -> Result<(), RequestError> {
-    let tokens = jobs.tokens();
-    if tokens.is_required() && !tokens.authenticate(token) {
-        jobs.rejected_requests.fetch_add(1, Relaxed);
-        return Err(RequestError::Invalid("The access token is wrong.".into()));
-    }
+    let token_owner = match jobs.identify(token) {
+        Some(TokenHolder::Application(app)) => Some(app),
+        None if jobs.tokens().is_required() => {
+            jobs.rejected_requests.fetch_add(1, Relaxed);
+            return Err(RequestError::Invalid("The access token is wrong.".into()));
+        }
+        Some(TokenHolder::Shared) | None => None,
+    };
+    let token_owner = token_owner.as_deref();
 
-    let submitted = match method {
-        "registry" | "registryRemove" => match parse_registration(body, method == "registry") {
-            Ok(command) => Ok(submit_in_batches(jobs, [command].into_iter()).await),
-            Err(error) => Err(error.to_string()),
-        },
-        "callback" => match callback::parse_callback(body) {
-            Ok(results) => {
-                let commands = results.into_iter().map(|(run, outcome)| {
-                    tracing::debug!(run, code = outcome.code, "received the result of a run");
-                    Command::Result { run, outcome }
-                });
-                Ok(submit_in_batches(jobs, commands).await)
-            }
-            Err(error) => Err(error.to_string()),
-        },
-        _ => Err(format!("unknown API method {method:?}")),
+    let result = match method {
+        "registry" | "registryRemove" => {
+            update_registration(jobs, token_owner, body, method == "registry").await
+        }
+        "callback" => record_results(jobs, token_owner, body).await,
+        _ => Err(RequestError::invalid(format!(
+            "unknown API method {method:?}"
+        ))),
     };
 
-    let submitted = submitted.map_err(|reason| {
+    if let Err(RequestError::Invalid(reason)) = &result {
         tracing::warn!(%method, %reason, "rejected a request from an executor");
         jobs.rejected_requests.fetch_add(1, Relaxed);
-        RequestError::Invalid(reason)
+    }
+    result
+}
+
+async fn update_registration(
+    jobs: &Jobs,
+    token_owner: Option<&str>,
+    body: &[u8],
+    is_registering: bool,
+) -> Result<(), RequestError> {
+    let Executor { app, address } = parse_registration(body).map_err(RequestError::invalid)?;
+    if !jobs.with_state(|scheduler| scheduler.app_tokens().admits(token_owner, &app)) {
+        let reason = format!("the access token is not that of the application {app:?}");
+        return Err(RequestError::Invalid(reason));
+    }
+
+    let command = if is_registering {
+        Command::Register { app, address }
+    } else {
+        Command::Deregister { app, address }
+    };
+    submit_in_batches(jobs, [command].into_iter()).await
+}
+
+async fn record_results(
+    jobs: &Jobs,
+    token_owner: Option<&str>,
+    body: &[u8],
+) -> Result<(), RequestError> {
+    let results = callback::parse_callback(body).map_err(RequestError::invalid)?;
+    // The state machine checks each run's application, because this node may not have the run yet.
+    let commands = results.into_iter().map(|(run, outcome)| {
+        tracing::debug!(run, code = outcome.code, "received the result of a run");
+        match token_owner {
+            Some(app) => Command::AppResult {
+                app: app.to_owned(),
+                run,
+                outcome,
+            },
+            None => Command::Result { run, outcome },
+        }
     });
-    submitted?.map_err(RequestError::Log)
+    submit_in_batches(jobs, commands).await
 }
 
 /// Commits the commands. A stale or duplicate result is acknowledged too, or the executor would
-/// resend it forever.
+/// resend it forever. A result with the wrong token is an error, so that the executor keeps it.
 async fn submit_in_batches(
     jobs: &Jobs,
     mut commands: impl Iterator<Item = Command>,
-) -> Result<(), SubmitError> {
+) -> Result<(), RequestError> {
+    let mut result = Ok(());
     loop {
         let batch = Vec::from_iter(commands.by_ref().take(Scheduler::BATCH_MAX));
         if batch.is_empty() {
-            return Ok(());
+            return result;
         }
-        jobs.host
+
+        let responses = jobs
+            .host
             .submit_all_repeatedly(batch, CALLBACK_TIMEOUT)
-            .await?;
+            .await;
+        for response in responses.map_err(RequestError::Log)? {
+            if let Err(rejection @ Rejection::WrongToken(_)) = response {
+                result = Err(RequestError::invalid(rejection));
+            }
+        }
     }
 }
 
@@ -183,7 +234,7 @@ enum RegistrationError {
     Address(#[from] InvalidAddress),
 }
 
-fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, RegistrationError> {
+fn parse_registration(body: &[u8]) -> Result<Executor, RegistrationError> {
     let request: Registration = serde_json::from_slice(body)?;
     let app = request.registry_key;
     let address = request.registry_value;
@@ -196,11 +247,7 @@ fn parse_registration(body: &[u8], is_registering: bool) -> Result<Command, Regi
     }
 
     Endpoint::new(&address)?;
-    Ok(if is_registering {
-        Command::Register { app, address }
-    } else {
-        Command::Deregister { app, address }
-    })
+    Ok(Executor { app, address })
 }
 
 /// Converts a handler's result, which may be any JSON value, to a string.

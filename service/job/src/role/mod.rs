@@ -31,12 +31,18 @@ use crate::state::{Command, Scheduler};
 const GROUP: &str = "job";
 /// Default address. XXL-JOB and Apollo both use port 8080, so requests are routed by path.
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
-const PATHS: [&str; 11] = [
+const PATHS: [&str; 17] = [
     "/job/v1/",
     "/xxl-job-admin/",
     // XXL-JOB has no context path since 3.4.1.
     "/api/registry",
     "/api/callback",
+    "/api/addJob",
+    "/api/updateJob",
+    "/api/removeJob",
+    "/api/startJob",
+    "/api/stopJob",
+    "/api/triggerJob",
     "/login",
     "/logout",
     "/auth/",
@@ -68,6 +74,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         "access_token",
         "accepted_access_token",
         "token_manages_jobs",
+        "zone",
     ],
     ..RoleDescriptor::new("job", Config::KEYS, parse_role_config)
 };
@@ -79,6 +86,7 @@ fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
             Some((api::CALLBACK_BYTES_MAX, Syntax::CheckedByRoute))
         }
         "/job/v1/import" => Some((api::ADMIN_BODY_BYTES_MAX, Syntax::Json)),
+        path if xxl_web::job_api::is_route(path) => Some((api::ADMIN_BODY_BYTES_MAX, Syntax::Json)),
         // A form can triple the size of a script.
         path if xxl_web::is_change(path) => Some((api::ADMIN_BODY_BYTES_MAX, Syntax::Detect)),
         _ => None,
@@ -96,7 +104,8 @@ role_section! { job: Config {
     enabled: bool = true,
     /// XXL-JOB API for executors
     listen: SocketAddr = LISTEN,
-    /// shared secret that must match the executors' accessToken
+    /// shared secret that must match the executors' accessToken, unless their application has its
+    /// own token
     access_token: String = String::new(),
     /// second token that executors may use while the access token is rotated
     accepted_access_token: String = String::new(),
@@ -108,8 +117,8 @@ role_section! { job: Config {
     /// PEM file of certificate authorities to trust for https:// executors, alarm webhooks and
     /// the mail server, instead of the system's
     ca_file: Option<PathBuf> = None,
-    /// time zone of the cron schedules and dates in XXL-JOB's web API, such as Asia/Shanghai; the
-    /// default is that of the host
+    /// time zone of new cron schedules and of the dates in XXL-JOB's web API, such as
+    /// Asia/Shanghai; it overrides the zone that an import or `diwan job zone set` has stored
     zone: String = String::new(),
     /// release of XXL-JOB whose keys the responses have, such as 2.5.0; auto infers it from each
     /// request, and all sends the keys of every release
@@ -141,6 +150,13 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     table.release()?;
     table.mailer()?;
     Ok(Box::new(table))
+}
+
+/// Returns the host's time zone. A job stores the name of its zone, so the binary's database must
+/// have that name.
+fn host_zone() -> TimeZone {
+    let zone = TimeZone::system().iana_name().map(TimeZone::get);
+    zone.and_then(Result::ok).unwrap_or(TimeZone::UTC)
 }
 
 impl Role for Config {
@@ -181,16 +197,10 @@ impl Config {
         Ok(())
     }
 
-    fn time_zone(&self) -> Result<TimeZone, ConfigError> {
-        if self.zone.is_empty() {
-            // A job stores the name of its zone, so the binary's database must have that name.
-            let host_zone = TimeZone::system()
-                .iana_name()
-                .and_then(|name| TimeZone::get(name).ok());
-            return Ok(host_zone.unwrap_or(TimeZone::UTC));
-        }
-        TimeZone::get(&self.zone)
-            .map_err(|_| ConfigError(format!("job.zone: unknown time zone {:?}", self.zone)))
+    fn time_zone(&self) -> Result<Option<TimeZone>, ConfigError> {
+        let name = Some(&*self.zone).filter(|name| !name.is_empty());
+        let zone = name.map(diwan_wire_xxl::find_zone).transpose();
+        zone.map_err(|error| ConfigError(format!("job.zone: {error}")))
     }
 
     fn release(&self) -> Result<XxlRelease, ConfigError> {
@@ -234,18 +244,24 @@ impl Config {
             self.mailer().map_err(RoleError::Config)?,
             node.routing.clone(),
         );
-        let jobs = jobs.map_err(RoleError::io("the scheduler's thread"))?;
+        let zone = self.time_zone().map_err(RoleError::Config)?;
+        let jobs = jobs
+            .map_err(RoleError::io("the scheduler's thread"))?
+            .with_settings(zone.as_ref(), self.token_manages_jobs);
 
         let access = JobAccess {
             users: node.users.clone(),
             login: Login::for_cluster_users(&node.users, self.login),
-            tokens: jobs.tokens().clone(),
-            token_manages_jobs: self.token_manages_jobs,
+            jobs: jobs.clone(),
         };
 
-        let zone = self.time_zone().map_err(RoleError::Config)?;
         let release = self.release().map_err(RoleError::Config)?;
-        let web = xxl_web::web_api_router(jobs.clone(), access.clone(), zone, release);
+        let web = xxl_web::web_api_router(
+            access.clone(),
+            host_zone(),
+            release,
+            node.ports.audit(addr, "POST"),
+        );
         let router = api::executor_api_router(jobs.clone(), release)
             .merge(web)
             .merge(access.protect_routes(jobs.clone().admin_router()));
@@ -274,6 +290,10 @@ impl Running for Jobs {
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
         Box::pin(async { metrics::record_metrics(self, readings) })
+    }
+
+    fn security_notes(&self) -> Task<'_, Vec<String>> {
+        Box::pin(self.describe_shared_token())
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {

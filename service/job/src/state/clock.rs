@@ -137,6 +137,7 @@ impl Scheduler {
             | Command::Refused { run, .. }
             | Command::Skipped { run, .. }
             | Command::Result { run, .. }
+            | Command::AppResult { run, .. }
             | Command::Begin(run)
             | Command::ResumeRun(run)
             | Command::Lost { run, .. } => self.run_including_withdrawn(*run).map(|run| run.job),
@@ -149,6 +150,8 @@ impl Scheduler {
             | Command::PutGroup { .. }
             | Command::AddGroup(_)
             | Command::RemoveGroup(_)
+            | Command::SetZone(_)
+            | Command::ChangeToken { .. }
             | Command::HideRuns { .. }
             | Command::Register { .. }
             | Command::Deregister { .. }

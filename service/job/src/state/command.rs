@@ -5,7 +5,8 @@ use std::sync::Arc;
 use diwan_wire_admin::job::ExecutorGroup;
 use serde::{Deserialize, Serialize};
 
-use super::{Alarm, Exclusions, Import, Outcome, Run, Spec, StepChange};
+use super::job::is_default;
+use super::{Alarm, Exclusions, Import, Outcome, Run, Spec, StepChange, TokenChange};
 use crate::schedule::PlanRequest;
 
 /// A command to the scheduler's state machine.
@@ -84,6 +85,15 @@ pub enum Command {
     AddGroup(Box<ExecutorGroup>),
     /// Deletes the group of an application. Needs log version 3.
     RemoveGroup(String),
+    /// Sets the cluster's time zone. Existing jobs keep theirs. Needs log version 5.
+    SetZone(String),
+    /// Changes the token of an application. Needs log version 5.
+    ChangeToken {
+        /// The name under which the application's executors register.
+        app: String,
+        /// The change to its token.
+        change: TokenChange,
+    },
     /// Removes finished runs from the lists of XXL-JOB's API. Needs log version 3.
     HideRuns {
         /// Limits the command to one job.
@@ -131,6 +141,9 @@ pub enum Command {
         after_ms: u64,
         /// First missed due time, if any.
         missed_ms: Option<u64>,
+        /// Number of missed due times. Log versions before 5 ignore it.
+        #[serde(default, skip_serializing_if = "is_default")]
+        missed_count: u64,
         /// Upcoming due times, in ascending order.
         times: Vec<u64>,
         /// Whether the schedule has no due times after these.
@@ -166,6 +179,15 @@ pub enum Command {
     },
     /// Records the result that an executor reported for a run.
     Result {
+        /// Run ID.
+        run: u64,
+        /// Code and message of the result.
+        outcome: Outcome,
+    },
+    /// Like [`Self::Result`], from an executor with its application's token. Needs log version 5.
+    AppResult {
+        /// The application that owns the token.
+        app: String,
         /// Run ID.
         run: u64,
         /// Code and message of the result.
@@ -221,6 +243,7 @@ impl Command {
             | Self::Refused { run, .. }
             | Self::Skipped { run, .. }
             | Self::Result { run, .. }
+            | Self::AppResult { run, .. }
             | Self::Lost { run, .. } => Some(*run),
             _ => None,
         }
@@ -251,6 +274,9 @@ pub enum Rejection {
     /// A step of a workflow names a job that cannot be a step. Holds the step and the job.
     #[error("step {0:?}: job {1:?} does not exist, or is itself a workflow")]
     InvalidStepJob(String, String),
+    /// A result was reported with a token that the run's application does not use.
+    #[error("run {0} belongs to an application with another access token")]
+    WrongToken(u64),
     /// The command contradicts the current state. Holds the explanation.
     #[error("{0}")]
     Conflict(String),

@@ -433,12 +433,13 @@ impl Scheduler {
         is_awaited
     }
 
-    /// Applies a plan of due times. The due times from `missed_ms` until the first planned one were
-    /// missed.
+    /// Applies a plan of due times. The `missed_count` due times from `missed_ms` until the first
+    /// planned one were missed.
     pub(super) fn apply_plan(
         &mut self,
         id: i32,
-        (missed_ms, times, is_over): (Option<u64>, Vec<u64>, bool),
+        (missed_ms, missed_count): (Option<u64>, u64),
+        (times, is_over): (Vec<u64>, bool),
         output: &mut Output<Self>,
     ) {
         let now_ms = self.head.now_ms;
@@ -450,9 +451,16 @@ impl Scheduler {
             && self.jobs.get(id).is_some_and(fires_once)
             && missed_ms.is_some_and(|due_ms| self.adopt_existing_runs(id, due_ms, output));
 
+        let has_version_5 = self.has_version_5();
         let Some(job) = self.jobs.get_mut(id) else {
             return;
         };
+        let skipped_count = if has_version_5 {
+            missed_count.max(1) + job.planned.len() as u64
+        } else {
+            1
+        };
+
         job.update_rare_state(|rare| rare.planning = None);
         job.is_over = is_over;
         if let Some(due_ms) = missed_ms {
@@ -477,7 +485,7 @@ impl Scheduler {
                 }
             } else {
                 if let Some(job) = self.jobs.get_mut(id) {
-                    job.update_rare_state(|rare| rare.missed += 1);
+                    job.update_rare_state(|rare| rare.missed += skipped_count);
                 }
                 self.head.totals.missed += 1;
             }

@@ -179,6 +179,13 @@ impl Scheduler {
         }
     }
 
+    /// Excludes the registered executors of an application from new runs, until they register again.
+    pub(super) fn deregister_application(&mut self, app: &str) {
+        for (executor, presence) in Arc::make_mut(&mut self.executors) {
+            presence.has_left |= executor.app == app;
+        }
+    }
+
     /// Returns the time at which an executor expires. After a leader change it gets a full timeout
     /// to send a heartbeat.
     pub(super) fn expiry_ms(&self, presence: &Presence) -> u64 {
@@ -194,8 +201,17 @@ impl Scheduler {
         for executor in expired {
             Arc::make_mut(&mut self.executors).remove(&executor);
             let address = Some(&executor.address);
-            let runs_on_executor =
-                |run: &Run| run.state == RunState::Running && run.executor.as_ref() == address;
+            // Any application can register an address, which must not affect the runs of one that
+            // has its own token.
+            let is_protected = |run: &Run| {
+                let appname = self.head.groups.appname(self.app_of(run));
+                appname != executor.app && self.head.tokens.get(appname).is_some()
+            };
+            let runs_on_executor = |run: &Run| {
+                run.state == RunState::Running
+                    && run.executor.as_ref() == address
+                    && !is_protected(run)
+            };
             let lost = self.runs.values().filter(|run| runs_on_executor(run));
             let lost: Vec<u64> = lost.map(|run| run.id).collect();
 

@@ -48,6 +48,15 @@ impl Groups {
         self.appnames.get(app).map_or(app, String::as_str)
     }
 
+    /// Iterates over the applications whose executors register under `appname`.
+    pub fn apps_with_appname<'a>(&'a self, appname: &'a str) -> impl Iterator<Item = &'a str> {
+        let additional = self
+            .appnames
+            .iter()
+            .filter(move |(_, name)| *name == appname);
+        std::iter::once(appname).chain(additional.map(|(app, _)| &**app))
+    }
+
     /// Returns the static addresses of an application. Without any, its registrations apply.
     pub fn addresses(&self, app: &str) -> &[String] {
         self.get(app).map_or(&[], |group| &group.addresses)

@@ -18,6 +18,9 @@ pub struct Import {
     pub jobs: Vec<ImportedJob>,
     /// Whether an ID that is in use is replaced by another one. Otherwise it is an error.
     pub renumber: bool,
+    /// The cluster's time zone, unless it has one. Needs log version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 /// A job with the state that it had in XXL-JOB. A time is zero if it is unknown.
@@ -68,6 +71,10 @@ impl Scheduler {
             self.assign_names(&mut import);
             self.check_addresses(&import)?;
             self.remove_outdated_links(&import);
+        }
+
+        if self.head.zone.is_none() {
+            self.head.zone = import.zone.take();
         }
 
         let mut renumbered = Vec::new();

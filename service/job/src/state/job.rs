@@ -125,7 +125,7 @@ pub(super) struct RareState {
     /// Epoch of the leader that is computing more due times, if a request is pending.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) planning: Option<u64>,
-    /// Number of misfires in which due times were skipped.
+    /// Number of skipped due times. Log versions before 5 counted one for each misfire.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) missed: u64,
     /// Inclusive periods whose due times already ran under a clock that was ahead. They apply only
@@ -377,7 +377,7 @@ impl Job {
         self.rare = Some(rare).filter(|rare| **rare != EMPTY_RARE_STATE);
     }
 
-    /// Returns the number of misfires in which due times were skipped.
+    /// Returns the number of due times that were missed and skipped.
     pub fn missed(&self) -> u64 {
         self.rare_state().missed
     }

@@ -1,6 +1,7 @@
 //! The replicated state machine of jobs, runs and executors.
 
 mod alarm;
+mod app_tokens;
 mod catch_up;
 mod clock;
 mod command;
@@ -32,6 +33,7 @@ mod templates;
 mod workflow;
 
 pub use alarm::Alarm;
+pub use app_tokens::{AppToken, AppTokens, OldToken, Secret, TokenChange};
 pub use command::{Command, CommandResult, Effect, Rejection, RunDispatch};
 pub use due_times::DueTimes;
 pub use exclusions::Exclusions;

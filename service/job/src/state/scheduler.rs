@@ -19,8 +19,8 @@ use super::links::Links;
 use super::requests::TriggerRequests;
 use super::templates::Templates;
 use super::{
-    Alarm, Command, CommandResult, Effect, Exclusions, Executor, Groups, HiddenRuns, Job, JobPages,
-    PastRuns, Rejection, Run, RunDispatch, RunState, snapshot,
+    Alarm, AppTokens, Command, CommandResult, Effect, Exclusions, Executor, Groups, HiddenRuns,
+    Job, JobPages, PastRuns, Rejection, Run, RunDispatch, RunState, snapshot,
 };
 
 /// Log version from which the leader reports its wall clock and snapshots use the compact format.
@@ -34,6 +34,9 @@ pub(super) const VERSION_3: u32 = 3;
 /// failure excludes later joins, and conditions apply to each shard. Deleting a job cancels its
 /// waiting runs, and its other runs never affect a job that takes its ID or name.
 pub(super) const VERSION_4: u32 = 4;
+/// From this version on, the state has the cluster's time zone and the tokens of applications, and
+/// a job counts each due time that it has missed.
+const VERSION_5: u32 = 5;
 /// Time by which a run is decided before it is due, in milliseconds.
 pub const AHEAD_MS: u64 = 200;
 /// Delay after which a due time counts as missed, in milliseconds, as in XXL-JOB.
@@ -114,6 +117,10 @@ pub(super) struct GlobalState {
     pub(super) had_jobs_in_version_3: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) exclusions: Exclusions,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) zone: Option<String>,
+    #[serde(default, skip_serializing_if = "AppTokens::is_empty")]
+    pub(super) tokens: AppTokens,
 }
 
 /// All jobs, runs and executors.
@@ -147,6 +154,16 @@ impl Scheduler {
     /// Returns whether all nodes follow the rules of log version 4.
     pub fn has_version_4(&self) -> bool {
         self.head.version >= VERSION_4
+    }
+
+    /// Returns whether all nodes can apply the commands that need log version 5.
+    pub fn has_version_5(&self) -> bool {
+        self.head.version >= VERSION_5
+    }
+
+    /// Returns the time zone that an import or an operator has stored for the cluster.
+    pub fn zone(&self) -> Option<&str> {
+        self.head.zone.as_deref()
     }
 
     /// Returns whether clients may depend on the behaviour of release cb9f411f, because this
@@ -340,6 +357,11 @@ impl Scheduler {
             Command::PutGroup { group, renames } => self.put_group(*group, renames, output),
             Command::AddGroup(group) => self.add_group(*group),
             Command::RemoveGroup(app) => self.remove_group(&app),
+            Command::SetZone(zone) => {
+                self.head.zone = Some(zone);
+                Ok(0)
+            }
+            Command::ChangeToken { app, change } => self.change_token(app, change),
 
             // Commands of operators for runs and workflows.
             Command::Trigger {
@@ -388,12 +410,13 @@ impl Scheduler {
                 version,
                 after_ms,
                 missed_ms,
+                missed_count,
                 times,
                 is_over,
                 now_ms: planned_at_ms,
             } => {
                 if self.accept_plan(id, (version, after_ms), planned_at_ms, output) {
-                    self.apply_plan(id, (missed_ms, times, is_over), output);
+                    self.apply_plan(id, (missed_ms, missed_count), (times, is_over), output);
                 }
                 Ok(0)
             }
@@ -409,7 +432,12 @@ impl Scheduler {
                 executor,
                 outcome,
             } => self.record_skip(run, executor, outcome, output),
-            Command::Result { run, outcome } => self.record_result(run, outcome, output),
+            Command::Result { run, outcome } => self
+                .check_reporter(run, None)
+                .and_then(|()| self.record_result(run, outcome, output)),
+            Command::AppResult { app, run, outcome } => self
+                .check_reporter(run, Some(&app))
+                .and_then(|()| self.record_result(run, outcome, output)),
             Command::Lost { run, outcome } => self.end_run(run, RunState::Unknown, outcome, output),
             Command::Alarmed(alarm) => {
                 self.head.alarms.remove(&alarm);
@@ -464,7 +492,7 @@ impl Service for Scheduler {
     const WALL_TIME_VERSION: Option<u32> = Some(VERSION_3);
 
     fn version() -> u32 {
-        VERSION_4
+        VERSION_5
     }
 
     fn bytes(command: &Command) -> usize {
@@ -480,7 +508,9 @@ impl Service for Scheduler {
             | Command::PutGroup { .. }
             | Command::TriggerAt { .. } => Self::BATCH_BYTES_MAX,
             Command::Trigger { params, .. } => params.as_ref().map_or(0, String::len),
-            Command::Result { outcome, .. } => outcome.message.len(),
+            Command::Result { outcome, .. } | Command::AppResult { outcome, .. } => {
+                outcome.message.len()
+            }
             _ => 0,
         }
     }

@@ -19,6 +19,9 @@ pub struct DumpQuery {
 pub struct JobImport {
     pub groups: Vec<ExecutorGroup>,
     pub jobs: Vec<ImportedJob>,
+    /// The time zone in which XXL-JOB ran. It becomes the cluster's zone, unless that has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     /// One sentence for each part of the database that was left out or changed.
     pub notes: Vec<String>,
 }

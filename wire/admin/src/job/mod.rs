@@ -3,11 +3,13 @@
 //! The scheduler also stores the enums of this module in its log, so their names cannot change.
 
 mod import;
+mod token;
 mod workflow;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::import::*;
+pub use self::token::*;
 pub use self::workflow::*;
 
 /// Misfire strategy: the action taken for due times that were missed.
@@ -117,7 +119,7 @@ pub enum JobTime {
 pub struct JobSchedule {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
-    /// The time zone of `cron`. The default is UTC.
+    /// The time zone of `cron`. It defaults to the cluster's zone. A stored job without one uses UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// The period between due times.
@@ -500,4 +502,16 @@ pub struct PutJobQuery {
 pub struct DueTimes {
     /// The next five due times. A fixed delay has none, because it depends on the end of a run.
     pub next: Vec<u64>,
+}
+
+/// The cluster's time zone, which is the default of new cron schedules.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct JobZone {
+    /// A name such as `Asia/Shanghai`, or null if the cluster has no zone.
+    pub zone: Option<String>,
+    /// Whether the zone comes from the setting `job.zone`, which overrides a stored one. `PUT`
+    /// ignores it.
+    pub is_setting: bool,
 }

@@ -105,4 +105,28 @@ routes! {
     REMOVE_GROUP: Delete "/job/v1/groups/{app}", Operator,
         "Delete an executor group",
         [.returns::<Empty>()];
+
+    GET_ZONE: Get "/job/v1/zone", ReadSome(Jobs),
+        "Show the cluster's time zone for jobs",
+        [.returns::<JobZone>()];
+
+    PUT_ZONE: Put "/job/v1/zone", Operator,
+        "Set the cluster's time zone for jobs",
+        [.body::<JobZone>().returns::<JobZone>()];
+
+    LIST_TOKENS: Get "/job/v1/tokens", Admin,
+        "List the applications that have their own access token",
+        [.list().returns::<JobTokenList>()];
+
+    PUT_TOKEN: Put "/job/v1/tokens/{app}", Admin,
+        "Create or replace the access token of an application",
+        [.body::<PutJobToken>().returns::<NewJobToken>()];
+
+    REMOVE_TOKEN: Delete "/job/v1/tokens/{app}", Admin,
+        "Delete the access token of an application",
+        [.returns::<Empty>()];
+
+    RETIRE_OLD_TOKEN: Delete "/job/v1/tokens/{app}/old", Admin,
+        "Stop accepting the old access token of an application",
+        [.returns::<Empty>()];
 }

@@ -6,6 +6,8 @@ mod import;
 mod runs;
 mod spec;
 mod steps;
+mod tokens;
+mod zone;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -139,6 +141,12 @@ enum Command {
     /// Manage the static executors of applications
     #[command(subcommand)]
     Group(groups::Command),
+    /// Manage the access tokens of applications
+    #[command(subcommand)]
+    Token(tokens::Command),
+    /// Show or set the cluster's time zone, which new cron schedules use
+    #[command(subcommand)]
+    Zone(zone::Command),
     /// List the executors
     #[command(subcommand)]
     Executor(List),
@@ -197,6 +205,8 @@ Command::Import(import) => import.run(api.node),
             }
             Command::Step(command) => command.run(api),
             Command::Group(command) => command.run(api),
+            Command::Token(command) => command.run(api),
+            Command::Zone(command) => command.run(api),
             Command::History(history) => history.run(api, true),
             Command::Runs(history) => history.run(api, false),
             Command::Log { run, follow } => runs::print_run_log(api, &run.to_string(), follow),

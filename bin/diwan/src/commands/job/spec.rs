@@ -31,7 +31,8 @@ pub(super) struct JobFields {
     /// Run on a cron schedule: SECOND MINUTE HOUR DAY MONTH WEEKDAY [YEAR]
     #[arg(long, value_name = "EXPRESSION")]
     cron: Option<String>,
-    /// Time zone of the cron schedule, such as Asia/Shanghai; a job without one uses UTC
+    /// Time zone of the cron schedule, such as Asia/Shanghai; the default is the cluster's zone, or
+    /// else UTC
     #[arg(long, conflicts_with_all = ["every", "delay", "at"])]
     zone: Option<String>,
     /// Run at a fixed rate, such as 5s

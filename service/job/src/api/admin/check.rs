@@ -26,7 +26,7 @@ pub(super) fn parse_spec(job: Value) -> Result<Spec, ApiError> {
     serde_json::from_value(job).map_err(ApiError::invalid)
 }
 
-fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
+pub(super) fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
         let message = format!("{field}: must have 1 to 255 bytes and no control characters");
         return Err(ApiError::invalid_name(field, message));

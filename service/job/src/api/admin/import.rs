@@ -12,7 +12,8 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_xxl::Database;
 
 use super::{
-    ADMIN_BODY_BYTES_MAX, check_group, check_job, parse_spec, require_upgrade, upcoming_due_times,
+    ADMIN_BODY_BYTES_MAX, check_group, check_job, parse_spec, require_upgrade, require_version,
+    upcoming_due_times, zone,
 };
 use crate::api::{ChangeError, Jobs, SUBMIT_TIMEOUT, mail};
 use crate::schedule::Schedule;
@@ -30,6 +31,7 @@ pub(super) async fn read_dump(jobs: Jobs, call: ApiRequest) -> Reply<DumpedJobs>
         let import =
             database.and_then(|database| database.import(zone.as_deref().unwrap_or("UTC")));
         let mut import = import.map_err(|error| ApiError::invalid_field("file", error))?;
+        import.zone = zone;
         assign_names(&jobs.with_state(Scheduler::clone), &mut import.jobs);
 
         let names = import.jobs.iter().map(|job| &job.name);
@@ -132,7 +134,7 @@ fn note_changed_addresses(state: &Scheduler, import: &Import, notes: &mut Vec<St
     }
 }
 
-fn list_names(names: &[&str]) -> String {
+pub(super) fn list_names(names: &[&str]) -> String {
     let list = names[..names.len().min(NOTED_JOBS_MAX)].join(", ");
     if names.len() > NOTED_JOBS_MAX {
         format!("{list} and {} more", names.len() - NOTED_JOBS_MAX)
@@ -144,6 +146,8 @@ fn list_names(names: &[&str]) -> String {
 pub(super) async fn import_jobs(jobs: Jobs, call: ApiRequest) -> Reply<JobImportResult> {
     let query: JobImportQuery = call.query()?;
     require_upgrade(&jobs).await?;
+    // An earlier log version takes the import without its zone.
+    let _ = require_version(&jobs, Scheduler::has_version_5).await;
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
 
     let dry_run = query.dry_run;
@@ -175,6 +179,7 @@ fn plan_import(
     let mut notes = request.notes;
     let now_ms = jobs.host.state().wall_ms();
     let mut import = validate_import(request.groups, request.jobs, query, now_ms, &mut notes)?;
+    import.zone = zone::adopt_imported_zone(jobs, request.zone, &import, &mut notes)?;
 
     if serde_json::to_vec(&import).map_or(0, |json| json.len()) > ADMIN_BODY_BYTES_MAX {
         return Err(ApiError::invalid(
@@ -240,6 +245,7 @@ fn validate_import(
         groups,
         jobs: Vec::new(),
         renumber: query.renumber,
+        zone: None,
     };
 
     for job in jobs {

@@ -7,7 +7,9 @@ mod import;
 mod list;
 mod permissions;
 mod runs;
+mod tokens;
 mod workflows;
+mod zone;
 
 use std::sync::Arc;
 
@@ -21,6 +23,7 @@ use diwan_wire_admin::job::{
 use diwan_wire_admin::routes::job as routes;
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason};
+use diwan_wire_xxl::UnknownZone;
 use serde_json::Value;
 
 use super::{ChangeError, Jobs, SUBMIT_TIMEOUT};
@@ -85,6 +88,12 @@ impl Jobs {
             .bind(routes::LIST_GROUPS, groups::list_groups)
             .bind(routes::PUT_GROUP, groups::put_group)
             .bind(routes::REMOVE_GROUP, groups::remove_group)
+            .bind(routes::GET_ZONE, zone::get_zone)
+            .bind(routes::PUT_ZONE, zone::put_zone)
+            .bind(routes::LIST_TOKENS, tokens::list_tokens)
+            .bind(routes::PUT_TOKEN, tokens::put_token)
+            .bind(routes::REMOVE_TOKEN, tokens::remove_token)
+            .bind(routes::RETIRE_OLD_TOKEN, tokens::retire_old_token)
             .into_router()
     }
 }
@@ -113,7 +122,7 @@ impl From<ChangeError> for ApiError {
             ChangeError::Schedule(ScheduleError::Cron(reason)) => {
                 response.with_reason(Reason::InvalidCron, &[("detail", &reason)])
             }
-            ChangeError::Schedule(ScheduleError::Zone(zone)) => {
+            ChangeError::Schedule(ScheduleError::Zone(UnknownZone(zone))) => {
                 response.with_reason(Reason::UnknownTimeZone, &[("zone", &zone)])
             }
             ChangeError::Schedule(reason) => response.with_reason(
@@ -299,13 +308,14 @@ async fn get_due_times(jobs: Jobs, call: ApiRequest) -> Reply<DueTimes> {
     let once = serde_json::from_value(serde_json::json!({ "at": at }));
     let once = once.map_err(|error| ApiError::invalid_field("at", error))?;
 
-    let schedule = Schedule {
+    let mut schedule = Schedule {
         cron,
         zone,
         every_ms,
         delay_ms,
         ..once
     };
+    zone::fill_in_zone(&jobs, &mut schedule);
 
     Ok(Json(DueTimes {
         next: upcoming_due_times(&schedule, jobs.host.state().wall_ms(), UPCOMING_DUE_TIMES)?,
@@ -332,6 +342,7 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     }
 
     let mut job: Value = call.json_or_default()?;
+    let is_export = job.get("id").is_some();
 
     // A body that came from `GET` also has the name and read-only keys.
     if let Value::Object(job) = &mut job {
@@ -345,7 +356,18 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
 
     let paused = take_flag(&mut job, "paused")?;
     let xxl_rules = take_flag(&mut job, "xxl_rules")?;
-    let spec = parse_spec(job)?;
+    let mut spec = parse_spec(job)?;
+
+    // A job that runs in UTC for lack of a zone must not move when it is saved again or copied.
+    let runs_in_utc = |job: &Job| job.schedule().is_cron_without_zone();
+    if spec.schedule.is_cron_without_zone()
+        && !is_export
+        && !stored_job.as_ref().is_some_and(runs_in_utc)
+    {
+        // The zone may just have been set through another node.
+        jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+        zone::fill_in_zone(&jobs, &mut spec.schedule);
+    }
 
     check_job(name, &spec)?;
     require_writable_spec(&jobs, caller, &spec, stored_job.as_ref())?;

@@ -9,6 +9,7 @@ use diwan_wire_admin::ApiError;
 use futures_util::stream;
 use percent_encoding::percent_decode;
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
 const FIELDS_MAX: usize = 1_000;
 /// Prefixes of the fields that XXL-JOB's own pages send and its server ignores. Scripts that were
@@ -56,6 +57,32 @@ impl Form {
             form.add_encoded(&body)?;
         }
 
+        Ok(form)
+    }
+
+    /// Reads the fields `names` of a JSON object. A null counts as a missing field.
+    pub(super) fn from_json(body: &[u8], names: &[&str]) -> Result<Self, ApiError> {
+        diwan_wire_limits::check_json(body).map_err(ApiError::invalid)?;
+        let object: Map<String, Value> = serde_json::from_slice(body)
+            .map_err(|_| ApiError::invalid("the body is not a JSON object"))?;
+
+        let mut form = Self::default();
+        for (name, value) in object
+            .into_iter()
+            .filter(|(name, _)| names.contains(&name.as_str()))
+        {
+            let text = match value {
+                Value::Null => continue,
+                Value::String(text) => text,
+                Value::Number(number) => number.to_string(),
+                _ => {
+                    return Err(ApiError::invalid(format!(
+                        "{name}: must be a string or a number"
+                    )));
+                }
+            };
+            form.add_field(name.as_bytes(), text.into())?;
+        }
         Ok(form)
     }
 

@@ -116,7 +116,7 @@ pub(super) async fn list_jobs(call: WebCall) -> Result<Value, ApiError> {
 }
 
 pub(super) async fn list_jobs_of_group(call: WebCall) -> Result<Value, ApiError> {
-    let app = call.group(call.form.required("jobGroup")?).await?.app;
+    let app = requested_app(&call).await?;
     call.run_blocking(move |call| {
         let source = call.jobs().with_state(|source| source.jobs());
         let rows = source
@@ -157,7 +157,7 @@ fn read_schedule(call: &WebCall, current: &Schedule) -> Result<Schedule, ApiErro
             zone: if current.cron.is_some() {
                 current.zone.clone()
             } else {
-                call.web.zone.iana_name().map(str::to_owned)
+                call.zone.iana_name().map(str::to_owned)
             },
             ..Schedule::default()
         },
@@ -177,10 +177,14 @@ fn read_schedule(call: &WebCall, current: &Schedule) -> Result<Schedule, ApiErro
     })
 }
 
+/// Returns the application of the form's group.
+async fn requested_app(call: &WebCall) -> Result<String, ApiError> {
+    Ok(call.group(call.form.required("jobGroup")?).await?.app)
+}
+
 /// Returns `current` with the fields of the form. As in XXL-JOB, a missing text field is cleared.
-async fn read_spec(call: &WebCall, current: Spec) -> Result<Spec, ApiError> {
+fn read_spec(call: &WebCall, app: String, current: Spec) -> Result<Spec, ApiError> {
     let form = &call.form;
-    let app = call.group(form.required("jobGroup")?).await?.app;
     call.require_write(&app)?;
 
     let description = form.text_or_renamed("jobDesc", "name");
@@ -271,17 +275,15 @@ pub(super) async fn add_job(call: &WebCall) -> Result<Value, ApiError> {
         }
     };
 
-    let spec = Box::new(
-        read_spec(
-            call,
-            Spec {
-                script,
-                retry_ms: RETRY_DELAY_MS,
-                ..Spec::default()
-            },
-        )
-        .await?,
-    );
+    let spec = Box::new(read_spec(
+        call,
+        requested_app(call).await?,
+        Spec {
+            script,
+            retry_ms: RETRY_DELAY_MS,
+            ..Spec::default()
+        },
+    )?);
 
     let name = job_name(&spec.description).unwrap_or_else(|| "job".to_owned());
     check_job(&name, &spec)?;
@@ -330,7 +332,15 @@ async fn replace_spec(call: &WebCall, job: &Job, mut spec: Spec) -> Result<Value
 
 pub(super) async fn update_job(call: &WebCall) -> Result<Value, ApiError> {
     let job = call.writable_job(call.form.id()?)?;
-    let spec = read_spec(call, Arc::unwrap_or_clone(job.spec())).await?;
+    let app = requested_app(call).await?;
+    let spec = read_spec(call, app, Arc::unwrap_or_clone(job.spec()))?;
+    replace_spec(call, &job, spec).await
+}
+
+/// Like [`update_job`], for a request that has no `jobGroup`.
+pub(super) async fn update_job_in_its_group(call: &WebCall) -> Result<Value, ApiError> {
+    let job = call.writable_job(call.form.id()?)?;
+    let spec = read_spec(call, job.app().to_owned(), Arc::unwrap_or_clone(job.spec()))?;
     replace_spec(call, &job, spec).await
 }
 
@@ -383,7 +393,7 @@ pub(super) async fn trigger_job(call: &WebCall) -> Result<Value, ApiError> {
     let job = call.writable_job(call.form.id()?)?;
 
     let addresses = split_list(call.form.text("addressList"));
-    // The request to an executor carries the access token of all applications.
+    // The request to an executor can carry the access token of all applications.
     let candidates = call
         .jobs()
         .with_state(|scheduler| scheduler.candidates(job.app(), &[]));

@@ -7,6 +7,7 @@
 
 pub(crate) mod form;
 mod groups;
+pub(crate) mod job_api;
 mod jobs;
 mod release;
 mod runs;
@@ -25,7 +26,7 @@ use axum::routing::get;
 use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use diwan_core_auth::{AuthError, BrowserPolicy, Principal, Scope, json_rejection};
-use diwan_service_role::ChangeFailed;
+use diwan_service_role::{AuditHook, ChangeFailed};
 use diwan_wire_admin::ApiError;
 use diwan_wire_admin::job::ExecutorGroup;
 use jiff::Timestamp;
@@ -94,12 +95,21 @@ pub(crate) fn is_change(path: &str) -> bool {
 struct XxlWebApi {
     jobs: Jobs,
     access: JobAccess,
-    /// The zone of new cron schedules and of all dates without an offset.
-    zone: TimeZone,
+    /// The zone that applies while the cluster has none.
+    host_zone: TimeZone,
     release: XxlRelease,
+    /// Records the changes of the job API, whose objects are named in a JSON body.
+    audit: AuditHook,
 }
 
 impl XxlWebApi {
+    /// Returns the zone of new cron schedules and of all dates without an offset.
+    fn zone(&self) -> TimeZone {
+        let zone = self.jobs.cluster_zone().map(|name| TimeZone::get(&name));
+        zone.and_then(Result::ok)
+            .unwrap_or_else(|| self.host_zone.clone())
+    }
+
     /// Returns the releases whose keys the response to a request has.
     fn releases(&self, route: &str, headers: &HeaderMap, form: &Form) -> ReleaseRange {
         // Release cb9f411f always sent all keys, so its clients may read any of them.
@@ -148,6 +158,7 @@ struct WebCall {
     web: Arc<XxlWebApi>,
     caller: Principal,
     form: Form,
+    zone: TimeZone,
     /// Whether the caller expects the lists of 3.3 and later.
     expects_new_lists: bool,
     releases: ReleaseRange,
@@ -155,10 +166,10 @@ struct WebCall {
 
 /// Returns the routes, with and without XXL-JOB's context path.
 pub(crate) fn web_api_router(
-    jobs: Jobs,
     access: JobAccess,
-    zone: TimeZone,
+    host_zone: TimeZone,
     release: XxlRelease,
+    audit: AuditHook,
 ) -> Router {
     let paths = CHANGE_ROUTES.iter().chain(&OTHER_ROUTES);
     let paths = paths.flat_map(|path| [(*path).to_owned(), format!("{CONTEXT_PATH}{path}")]);
@@ -168,12 +179,14 @@ pub(crate) fn web_api_router(
     });
 
     router
+        .merge(job_api::routes())
         .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
         .with_state(Arc::new(XxlWebApi {
-            jobs,
+            jobs: access.jobs.clone(),
             access,
-            zone,
+            host_zone,
             release,
+            audit,
         }))
 }
 
@@ -246,6 +259,7 @@ async fn handle_web_request(
     let result = match form {
         Ok(form) => {
             let call = WebCall {
+                zone: web.zone(),
                 web,
                 caller: caller.clone(),
                 expects_new_lists: expects_new_lists(&form, &head.headers, releases),
@@ -409,8 +423,7 @@ impl WebCall {
 
     fn local_time(&self, ms: u64) -> String {
         let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
-        self.web
-            .zone
+        self.zone
             .to_datetime(time)
             .strftime(TIME_FORMAT)
             .to_string()

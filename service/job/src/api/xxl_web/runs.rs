@@ -111,7 +111,6 @@ fn parse_time_filter(call: &WebCall) -> Result<RangeInclusive<u64>, ApiError> {
 
     let millis = |text: &str| {
         let time = call
-            .web
             .zone
             .to_timestamp(DateTime::strptime(TIME_FORMAT, text).ok()?);
         Some(time.ok()?.as_millisecond().max(0).unsigned_abs())

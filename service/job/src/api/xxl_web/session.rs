@@ -55,14 +55,18 @@ fn set_cookie(name: &str, token: &str, seconds: Option<u64>) -> Result<HeaderVal
 impl JobAccess {
     /// Returns whether only loopback protects the port.
     pub(super) fn is_open(&self) -> bool {
-        !self.tokens.is_required() && !self.login.is_enabled()
+        !self.jobs.tokens().is_required() && !self.login.is_enabled()
     }
 
     pub(super) async fn authenticate_caller(
         &self,
         headers: &HeaderMap,
     ) -> Result<Principal, AuthError> {
-        if self.is_open() || self.token_manages_jobs && self.has_token(headers) {
+        let holder = self.token_holder(headers);
+        if let Some(principal) = holder.and_then(|holder| self.token_principal(&holder)) {
+            return Ok(principal);
+        }
+        if self.is_open() {
             return Ok(Principal::unrestricted());
         }
         match session_token(headers) {

@@ -52,23 +52,24 @@ impl TestClient {
         };
 
         let users = Authenticator::default();
+        let jobs = Jobs::start(
+            options,
+            Default::default(),
+            None,
+            Arc::default(),
+            Mailer::default(),
+            Arc::default(),
+        )
+        .unwrap();
         let web = Arc::new(XxlWebApi {
-            jobs: Jobs::start(
-                options,
-                Default::default(),
-                None,
-                Arc::default(),
-                Mailer::default(),
-                Arc::default(),
-            )
-            .unwrap(),
+            jobs: jobs.clone(),
             access: JobAccess {
                 login: Login::for_cluster_users(&users, false),
                 users,
-                tokens: Default::default(),
-                token_manages_jobs: true,
+                jobs,
             },
-            zone: TimeZone::UTC,
+            host_zone: TimeZone::UTC,
+            audit: Box::new(|_, _, _, _| {}),
             release: XxlRelease::parse(release).unwrap(),
         });
         Self { web, cookie }
@@ -253,6 +254,7 @@ async fn a_job_is_stopped_after_its_last_due_time() {
         version: 1,
         after_ms: NOW_MS,
         missed_ms: None,
+        missed_count: 0,
         times: vec![NOW_MS + 1],
         is_over: true,
         now_ms: NOW_MS,
