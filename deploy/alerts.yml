@@ -155,6 +155,29 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Unconsumed messages were deleted because disk space ran out"
+      - alert: DiwanConsumerGroupProblem
+        # Only the leader reports findings. The range bridges the time until a new leader's first diagnosis.
+        expr: max by (consumer_group, kind) (max_over_time(diwan_mq_group_findings[2m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Consumer group {{ $labels.consumer_group }} has the finding {{ $labels.kind }}; run diwan mq group get '{{ $labels.consumer_group }}'"
+      - alert: DiwanConsumerGroupLagging
+        expr: max by (consumer_group) (rocketmq_consumer_lag_latency) / 1000 > 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Consumer group {{ $labels.consumer_group }} lags by {{ $value | humanizeDuration }}; run diwan mq group get '{{ $labels.consumer_group }}'"
+      - alert: DiwanNewDeadLetters
+        expr: max by (consumer_group) (increase(diwan_mq_dead_letters_total[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Consumer group {{ $labels.consumer_group }} has new dead letters; run diwan mq dlq list '{{ $labels.consumer_group }}'"
+      - alert: DiwanQueueDiskFull
+        expr: sum(diwan_mq_disk_full) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Free disk space is below mq.reserve_mb on {{ $value }} of the nodes; run diwan mq group list to find the groups that keep messages"
       - alert: DiwanArchiveLost
         expr: increase(diwan_archive_lost_total[10m]) > 0
         labels: { severity: warning }
