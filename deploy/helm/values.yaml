@@ -43,6 +43,9 @@ settings:
     auto_join: false
   log:
     format: json
+  mq:
+    # A subscription that no consumer has named for mq.unused_subscription_hours (72) stops keeping expired messages.
+    release_unused_subscriptions: true
   probe:
     listen: 0.0.0.0:8791
   raft:

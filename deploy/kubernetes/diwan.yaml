@@ -26,6 +26,7 @@ data:
     cluster.balance_leaders = true
     cluster.token_file = "/token/token"
     log.format = "json"
+    mq.release_unused_subscriptions = true
     peers = ["diwan-0.diwan-nodes:8701","diwan-1.diwan-nodes:8701","diwan-2.diwan-nodes:8701"]
     probe.listen = "0.0.0.0:8791"
     raft.begin_with_all = true
@@ -114,7 +115,7 @@ spec:
         prometheus.io/port: "8791"
         prometheus.io/scrape: "true"
         # A node reads its settings only at its start, so a change must replace the pods.
-        checksum/settings: "ede4fbb5e42254cc051396c65221f8e469f578b6c5dfb16331629bd2971a9c52"
+        checksum/settings: "0d2bc4c82b851077a1aee6795eca38a06abd832822c6f16d66587039a922707e"
     spec:
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
