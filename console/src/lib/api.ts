@@ -349,8 +349,12 @@ export interface ConsumerGroupDetails {
   lag_ms: number;
   /** The number of dead letters. */
   dead: number;
-  /** The consumers that are connected to this node. */
+  /** The consumers that are connected to any node. Two of them may have the same ID. */
   clients: ConsumerClient[];
+  /** The estimated size of the messages that the group has not consumed, on each node. */
+  lag_bytes: number;
+  /** The reasons why the group lags, misses messages or keeps them on the disk. */
+  findings: GroupFinding[];
 }
 
 export interface ConsumerGroupList {
@@ -526,6 +530,8 @@ export interface DueTimes {
 export interface DumpedJobs {
   groups: ExecutorGroup[];
   jobs: ImportedJob[];
+  /** The time zone in which XXL-JOB ran. It becomes the cluster's zone, unless that has one. */
+  zone?: string | null;
   /** One sentence for each part of the database that was left out or changed. */
   notes: string[];
   /** The names of the jobs that exist already. */
@@ -722,6 +728,21 @@ export interface GroupChange {
   changed: boolean;
   voters: string[];
   error: string | null;
+}
+
+/** A problem of a consumer group, and its remedy. */
+export interface GroupFinding {
+  /** `duplicate_client_id`, `different_subscriptions`, `no_consumer`, `unread_queues`, */
+  kind: string;
+  topic: string | null;
+  /** The clients, queues or messages that are affected. */
+  subjects: string[];
+  /** The estimated size of the messages that the subscription keeps. */
+  bytes: number | null;
+  problem: string;
+  remedy: string;
+  /** The command that the remedy mentions. */
+  command: string | null;
 }
 
 /** Whether each node had retained instances of a service. */
@@ -1007,7 +1028,7 @@ export interface JobList {
 /** The schedule of a job. At most one kind is set. A job without a schedule runs only when it is */
 export interface JobSchedule {
   cron?: string | null;
-  /** The time zone of `cron`. The default is UTC. */
+  /** The time zone of `cron`. It defaults to the cluster's zone. A stored job without one uses UTC. */
   zone?: string | null;
   /** The period between due times. */
   every_ms?: number | null;
@@ -1026,6 +1047,28 @@ export interface JobScript {
 
 /** A time in milliseconds since the Unix epoch. Requests may also use an RFC 3339 string. */
 export type JobTime = number | string;
+
+/** An application that has its own token. The secret is never listed. */
+export interface JobToken {
+  app: string;
+  /** The time at which the token was set. */
+  changed: number;
+  old: OldJobToken | null;
+}
+
+export interface JobTokenList {
+  tokens: JobToken[];
+  more: boolean;
+  total: number | null;
+}
+
+/** The cluster's time zone, which is the default of new cron schedules. */
+export interface JobZone {
+  /** A name such as `Asia/Shanghai`, or null if the cluster has no zone. */
+  zone: string | null;
+  /** Whether the zone comes from the setting `job.zone`, which overrides a stored one. `PUT` */
+  is_setting: boolean;
+}
 
 export interface KeyAdded {
   added: string;
@@ -1269,6 +1312,11 @@ export interface NamespaceRules {
   earlier_ms: Record<string, number>;
 }
 
+export interface NewJobToken {
+  /** The secret, if the node has generated it. No other response contains it. */
+  token: string | null;
+}
+
 export interface NewOffsets {
   offsets: QueueOffset[];
 }
@@ -1380,6 +1428,9 @@ export interface OfflineList {
   more: boolean;
   total: number | null;
 }
+
+/** The token that an application's executors may still use in addition to the current one. */
+export type OldJobToken = "shared" | "own";
 
 /** The handling of a run whose result is lost. */
 export type OnUnknown = "DO_NOTHING" | "RETRY";
@@ -1680,7 +1731,7 @@ export interface QueueProgress {
   next: number;
   lag: number;
   unacknowledged: number;
-  /** The client that holds the queue's lock. */
+  /** The client that holds the queue's lock, or else the one that has last pulled from it. */
   owner: string | null;
 }
 
@@ -2356,6 +2407,8 @@ export interface SearchResults {
 export interface SecurityReport {
   strict: boolean;
   ports: PortReport[];
+  /** The credentials that allow more than their holders may need, each with its remedy. */
+  notes: string[];
   more: boolean;
   total: number | null;
 }
@@ -2671,6 +2724,8 @@ export interface TopicDetails {
   /** The retention time of topics that have none of their own, from `mq.keep_hours`. */
   default_keep_hours: number;
   queues: TopicQueue[];
+  /** The brokers on which the topic has no queues, such as one that was added later. */
+  missing_brokers: string[];
 }
 
 export interface TopicList {
