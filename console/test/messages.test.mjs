@@ -130,6 +130,86 @@ test("a group can be created, edited and deleted", async (page) => {
   await assert.rejects(node.get("/mq/v1/groups/audit"), /404/);
 });
 
+test("a group's page explains duplicate client IDs and different subscriptions", async (page) => {
+  const [first, second] = [await connectBroker(node), await connectBroker(node)];
+  await first.subscribe("shipping", "orders", { clientID: MARKUP, subString: "paid" });
+  await second.subscribe("shipping", "orders", { clientID: MARKUP, subString: "new" });
+
+  await open(page, "/groups/shipping?tab=clients");
+  const duplicates = page.locator(".notice", { hasText: "Several consumers have the same client ID" });
+  await shows(duplicates, "Give each process its own instanceName");
+  assert.equal(await duplicates.getByRole("listitem").count(), 2);
+  await shows(page.locator(".notice", { hasText: "The members subscribe differently" }), `${MARKUP}: paid`);
+  assert.equal(await page.locator("tbody tr").count(), 2);
+  await assertAccessible(page);
+});
+
+test("findings are translated, and an unknown kind has the node's text", { locale: "zh-CN" }, async (page) => {
+  await broker.send("archived", "first");
+  await broker.commit("archive", "archived", 0);
+  // These findings take hours to appear, so the test adds them to the events that the page receives.
+  await page.addInitScript(() => {
+    const findings = [
+      { kind: "unused_subscription", topic: "archived", subjects: [], bytes: 2048, command: "diwan mq group unsubscribe archive archived" },
+      { kind: "future", subjects: [], problem: "A new problem.", remedy: "A new remedy." },
+    ];
+    const { parse } = JSON;
+    JSON.parse = (text, reviver) => parse(text.replace('"findings":[]', `"findings":${JSON.stringify(findings)}`), reviver);
+  });
+
+  await open(page, "/groups/archive");
+  await shows(page.locator(".notice", { hasText: "A new problem." }), "A new remedy.");
+  const unused = page.locator(".notice", { hasText: "没有消费者订阅过该主题" });
+  await shows(unused, /未消费的消息约 2/);
+  await shows(unused, `diwan mq group unsubscribe archive archived --admin ${node.host}`);
+  await assertAccessible(page);
+  await submit(await openDialog(unused, "取消订阅"));
+  assert.deepEqual((await node.get("/mq/v1/groups/archive")).queues, []);
+});
+
+test("a group can unsubscribe from a topic that none of its consumers names", async (page) => {
+  await broker.send("invoices", "first");
+  await broker.subscribe("reports", "orders");
+  for (const topic of ["orders", "invoices"]) await broker.commit("reports", topic, 0);
+
+  await open(page, "/groups/reports");
+  const dialog = await openDialog(page, "Unsubscribe");
+  await shows(dialog, "the group reports in invoices, where it has 1 unconsumed message.");
+  await dialog.getByLabel("Topic").selectOption("orders");
+  await shows(dialog, "The consumer 10.0.0.7@1 still subscribes to this topic.");
+  await dialog.getByLabel("Topic").selectOption("invoices");
+  await assertAccessible(page);
+  await submit(dialog);
+  const topics = (await node.get("/mq/v1/groups/reports")).queues.map((queue) => queue.topic);
+  assert.deepEqual([topics.includes("orders"), topics.includes("invoices")], [true, false]);
+});
+
+test("the topic form warns before keys move to other queues", async (page) => {
+  await node.api("PUT", "/mq/v1/topics/tickets", { queues: 2 });
+  // A node with one log has no missing broker.
+  await page.route("**/mq/v1/topics/tickets", async (route) => {
+    await route.fulfill({ json: { ...(await node.get("/mq/v1/topics/tickets")), missing_brokers: ["broker-b"] } });
+  });
+
+  await open(page, "/topics/tickets");
+  const dialog = await openDialog(page, "Edit");
+  const warning = dialog.getByText("new messages of a key can overtake");
+  await shows(dialog, "The topic has no queues on broker-b.");
+  assert.equal(await warning.count(), 0);
+  await dialog.getByLabel("Queues").fill("3");
+  await warning.waitFor();
+  await dialog.getByLabel("Queues").fill("2");
+  await warning.waitFor({ state: "detached" });
+  await dialog.getByLabel("Extend the topic to all brokers").check();
+  await warning.waitFor();
+  await shows(dialog, "--all-brokers");
+
+  await dialog.getByLabel("Message type").selectOption({ label: "Priority" });
+  const [request] = await Promise.all([page.waitForRequest((request) => request.method() === "PUT"), submit(dialog)]);
+  assert.equal(request.postDataJSON().all_brokers, true);
+  assert.equal((await node.get("/mq/v1/topics/tickets")).config.attributes["message.type"], "PRIORITY");
+});
+
 test("a delayed message is listed until it is due", async (page) => {
   await node.api("POST", "/mq/v1/topics/orders/messages", { body: "later", delay_ms: 3_600_000 });
   await open(page, "/messages?tab=delayed");

@@ -20,15 +20,16 @@ function flagWords(flags: Flags): Word[] {
   );
 }
 
-/**
- * Builds a `diwan` command: `cli("job", "trigger", name, { params, wait: true })`. Empty flags are omitted.
- * It adds `--admin` if this node is not at the default address, where the command might reach another cluster.
- */
-export function cli(...parts: (Word | Flags)[]): string {
+/** Adds `--admin` to a `diwan` command if this node is not at the default address, where the command might reach another cluster. */
+export function withAdminAddress(command: string): string {
   const admin = location.host.replace(/^localhost:/, "127.0.0.1:");
-  const address = { admin: location.protocol === "http:" && admin !== DEFAULT_ADMIN && admin };
-  const words = [...parts, address].flatMap((part) => (typeof part === "object" && part ? flagWords(part) : [part]));
-  return ["diwan", ...words.filter((word) => word !== false && word != null).map((word) => shellQuote(String(word)))].join(" ");
+  return location.protocol === "http:" && admin !== DEFAULT_ADMIN ? `${command} --admin ${shellQuote(admin)}` : command;
+}
+
+/** Builds a `diwan` command for this node: `cli("job", "trigger", name, { params, wait: true })`. Empty flags are omitted. */
+export function cli(...parts: (Word | Flags)[]): string {
+  const words = parts.flatMap((part) => (typeof part === "object" && part ? flagWords(part) : [part]));
+  return withAdminAddress(["diwan", ...words.filter((word) => word !== false && word != null).map((word) => shellQuote(String(word)))].join(" "));
 }
 
 /** Builds a `curl` command for an action that has no `diwan` command. It addresses the loopback port of a node. */

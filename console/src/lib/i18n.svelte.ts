@@ -36,10 +36,10 @@ export function defineMessages<T extends Record<string, Translations>>(translati
   return messages;
 }
 
-/** Translates a value that the node sent, such as a state. A value without a message is returned unchanged. */
-export function translate(messages: object, key: string): string {
+/** Translates a value that the node sent, such as a state. A value without a message is returned unchanged, or as `fallback`. */
+export function translate(messages: object, key: string, fallback = key): string {
   const message = (messages as Record<string, unknown>)[key];
-  return typeof message === "string" ? message : key;
+  return typeof message === "string" ? message : fallback;
 }
 
 /** Converts messages to the options of a drop-down list. */

@@ -1,5 +1,5 @@
 export { Approval, approvalFlags } from "./approval";
-export { cli, curl, shellQuote } from "./cli";
+export { cli, curl, shellQuote, withAdminAddress } from "./cli";
 export { clock } from "./clock.svelte";
 export { Edit, type EditState, type Stored } from "./edit.svelte";
 export { describeError, RequestError } from "./errors";

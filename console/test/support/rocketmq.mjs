@@ -42,10 +42,10 @@ export async function connectBroker(node) {
       const fields = { producerGroup: "test", topic, defaultTopic: "TBW102", defaultTopicQueueNums: 4, queueId: 0, sysFlag: 0, flag: 0 };
       return (await call("send", { ...fields, bornTimestamp: Date.now(), properties: encoded }, Buffer.from(body))).msgId;
     },
-    subscribe(groupName, topic) {
-      const subscriptionDataSet = [{ topic, subString: "*", expressionType: "TAG", tagsSet: [], codeSet: [], subVersion: 1 }];
+    subscribe(groupName, topic, { clientID = "10.0.0.7@1", subString = "*" } = {}) {
+      const subscriptionDataSet = [{ topic, subString, expressionType: "TAG", tagsSet: [], codeSet: [], subVersion: 1 }];
       const consumer = { groupName, consumeType: "CONSUME_PASSIVELY", messageModel: "CLUSTERING", subscriptionDataSet };
-      return call("heartbeat", {}, Buffer.from(JSON.stringify({ clientID: "10.0.0.7@1", consumerDataSet: [consumer], producerDataSet: [] })));
+      return call("heartbeat", {}, Buffer.from(JSON.stringify({ clientID, consumerDataSet: [consumer], producerDataSet: [] })));
     },
     commit: (consumerGroup, topic, commitOffset) => call("updateOffset", { consumerGroup, topic, queueId: 0, commitOffset }),
     offset: async (consumerGroup, topic) => Number((await call("queryOffset", { consumerGroup, topic, queueId: 0 })).offset),

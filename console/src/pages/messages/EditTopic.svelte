@@ -2,7 +2,7 @@
 <script lang="ts">
   import { cli, common, Edit, get, links, navigate, optionsOf, path, put, scopes, url } from "../../lib";
   import type { TopicDetails } from "../../lib/api";
-  import { Action, Field } from "../../ui";
+  import { Action, Field, Notice } from "../../ui";
   import { NAME } from "./message";
   import { durabilities, m, messageTypes, permissions } from "./messages";
 
@@ -19,10 +19,10 @@
       keepHours: m.keepHours,
     },
     async read({ name }) {
-      const { config, version } = await get<TopicDetails>(path`/mq/v1/topics/${name}`);
+      const { config, version, missing_brokers } = await get<TopicDetails>(path`/mq/v1/topics/${name}`);
       const { "message.type": type = "MIXED", durability = "quorum" } = config.attributes;
       const form = { name, queues: config.write_queues, type, perm: String(config.perm), durability, keepHours: config.keep_hours ?? null };
-      return { form, version };
+      return { form, version, source: missing_brokers };
     },
   });
   const form = $derived(edit.form);
@@ -30,8 +30,20 @@
   // An empty field removes the topic's own retention time.
   const keepHours = $derived(form.keepHours ?? (edit.base.form.keepHours === null ? undefined : 0));
 
+  let wantsAllBrokers = $state(false);
+  const missingBrokers = $derived(edit.base.source ?? []);
+  const allBrokers = $derived(wantsAllBrokers && missingBrokers.length > 0);
+  const movesKeys = $derived(edit.base.version !== 0 && (allBrokers || form.queues !== edit.base.form.queues));
+  const typeHint = $derived({ MIXED: m.mixedHint, PRIORITY: m.priorityHint }[form.type]);
+
+  function onopen() {
+    wantsAllBrokers = false;
+    if (name) edit.load({ name });
+    else edit.start();
+  }
+
   function run() {
-    const body = { ...settings, keep_hours: keepHours };
+    const body = { ...settings, keep_hours: keepHours, all_brokers: allBrokers || undefined };
     return edit.save(({ name }, { version }) => put(url(path`/mq/v1/topics/${name}`, { expected_version: version }), body));
   }
 </script>
@@ -46,8 +58,8 @@
   candidates={[scopes.topic(name)]}
   changes={scopes.topic(form.name || undefined)}
   {edit}
-  onopen={() => (name ? edit.load({ name }) : edit.start())}
-  command={cli("mq", "topic", "put", form.name, settings, { "keep-hours": keepHours })}
+  {onopen}
+  command={cli("mq", "topic", "put", form.name, settings, { "keep-hours": keepHours, "all-brokers": allBrokers })}
   {run}
   done={m.saved(form.name)}
   ondone={() => name || navigate(links.topic(form.name))}
@@ -55,8 +67,12 @@
   {#if !name}<Field label={common.name} required error={!!form.name && !NAME.test(form.name) && m.invalidName} bind:value={form.name} />{/if}
   <div class="fields">
     <Field label={m.queues} type="number" min="1" required hint={name && m.queuesHint} bind:value={form.queues} />
-    <Field label={m.messageType} options={optionsOf(messageTypes)} bind:value={form.type} />
+    <Field label={m.messageType} options={optionsOf(messageTypes)} hint={typeHint} bind:value={form.type} />
   </div>
+  {#if missingBrokers.length}
+    <Field label={m.allBrokers} type="checkbox" hint={m.allBrokersHint(missingBrokers.join(", "))} bind:value={wantsAllBrokers} />
+  {/if}
+  {#if movesKeys}<Notice tone="warn">{m.reordering}</Notice>{/if}
   <Field label={m.permission} options={optionsOf(permissions).reverse()} bind:value={form.perm} />
   <Field label={m.durability} options={optionsOf(durabilities)} bind:value={form.durability} />
   <Field label={m.keepHours} type="number" min="1" step="1" hint={m.keepHoursHint} bind:value={form.keepHours} />

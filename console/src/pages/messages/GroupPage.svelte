@@ -1,11 +1,13 @@
 <script lang="ts">
-  import { cli, common, DASH, del, formatAge, formatDuration, formatNumber, href, links, live, navigate, path, scopes, selector } from "../../lib";
+  import { cli, common, DASH, del, formatAge, formatBytes, formatDuration, formatNumber, href, links, live, navigate, path, scopes, selector } from "../../lib";
   import type { ConsumerGroupDetails, QueueProgress } from "../../lib/api";
   import { Action, Badge, History, Labels, Load, MetricChart, Page, Stat, Table, Tabs, type Column } from "../../ui";
   import DeadLetters from "./DeadLetters.svelte";
   import EditGroup from "./EditGroup.svelte";
+  import GroupFindings from "./GroupFindings.svelte";
   import { m } from "./messages";
   import ResetOffset from "./ResetOffset.svelte";
+  import Unsubscribe from "./Unsubscribe.svelte";
 
   const { name }: { name: string } = $props();
 
@@ -14,7 +16,7 @@
   const group = $derived(resource.data);
   const tabs = $derived([
     { id: "progress", label: m.progress },
-    { id: "clients", label: m.clients, count: group?.members.length },
+    { id: "clients", label: m.clients, count: group?.clients.length },
     { id: "dead", label: m.deadLetters, count: group?.dead },
     { id: "history", label: common.history },
   ]);
@@ -49,6 +51,7 @@
         done={m.deleted(name)}
         ondone={() => navigate(href("groups"))}
       />
+      <Unsubscribe {group} />
       <EditGroup group={name} />
       <ResetOffset group={name} />
     {/if}
@@ -58,9 +61,11 @@
       <div class="stats">
         <Stat label={m.lag} value={formatNumber(group.lag)} />
         <Stat label={m.lagAge} value={group.lag ? formatAge(group.lag_ms) : DASH} />
-        <Stat label={m.clients} value={group.members.length} tone={!group.members.length && group.lag ? "warn" : undefined} />
+        <Stat label={m.lagSize} value={group.lag ? formatBytes(group.lag_bytes) : DASH} hint={m.lagSizeHint} />
+        <Stat label={m.clients} value={group.clients.length} tone={!group.clients.length && group.lag ? "warn" : undefined} />
         <Stat label={m.deadLetters} value={formatNumber(group.dead)} tone={group.dead ? "bad" : undefined} />
       </div>
+      {#if group.findings.length}<GroupFindings {group} />{/if}
       <Tabs {tabs}>
         {#snippet children(tab)}
           {#if tab === "progress"}{@render progress(group)}
@@ -90,16 +95,14 @@
   </Table>
 {/snippet}
 
-{#snippet clients({ members, clients }: ConsumerGroupDetails)}
-  <!-- The details of a client are known only to the node to which it is connected. -->
-  {@const rows = [...new Set([...members, ...clients.map(({ id }) => id)])]}
-  <Table label={m.clients} {rows} columns={[m.clientId, common.address, m.language, m.subscriptions]} empty={m.noClients}>
-    {#snippet row(id)}
-      {@const client = clients.find((one) => one.id === id)}
-      <td class="mono">{id}</td>
-      <td class="mono nowrap">{client?.address ?? DASH}</td>
-      <td>{client?.language ?? DASH}</td>
-      <td><Labels labels={client?.subscriptions ?? {}} /></td>
+{#snippet clients({ clients }: ConsumerGroupDetails)}
+  <!-- Two clients may have the same ID, so it cannot be the key of a row. -->
+  <Table label={m.clients} rows={clients} columns={[m.clientId, common.address, m.language, m.subscriptions]} empty={m.noClients}>
+    {#snippet row(client)}
+      <td class="mono">{client.id}</td>
+      <td class="mono nowrap">{client.address || DASH}</td>
+      <td>{client.language || DASH}</td>
+      <td><Labels labels={client.subscriptions} /></td>
     {/snippet}
   </Table>
 {/snippet}

@@ -11,6 +11,14 @@ export const m = defineMessages({
   systemTopics: ["Retry and dead letter", "重试与死信"],
   queues: ["Queues", "队列"],
   queuesHint: ["If you lower the number, the other queues stay readable.", "减少队列数后，其余队列仍可读取。"],
+  reordering: [
+    "A change of the number of queues moves keys to other queues, so new messages of a key can overtake its unconsumed ones. If the order matters, first stop the producers and let the consumers catch up.",
+    "修改队列数会使 Key 改投到其他队列，因此同一个 Key 的新消息可能先于尚未消费的旧消息被消费。如果需要保证顺序，请先停止生产者，并等待消费者消费完堆积。",
+  ],
+  allBrokers: ["Extend the topic to all brokers", "将主题扩展到所有 Broker"],
+  allBrokersHint: [(brokers: string) => `The topic has no queues on ${brokers}.`, (brokers) => `该主题在 ${brokers} 上没有队列。`],
+  priorityHint: ["Each queue holds one priority level.", "每个队列对应一个优先级。"],
+  mixedHint: ["Accepts all but priority messages.", "接受优先级消息以外的所有消息。"],
   messageType: ["Message type", "消息类型"],
   permission: ["Permission", "读写权限"],
   durability: ["Durability", "持久化"],
@@ -106,11 +114,28 @@ export const m = defineMessages({
   progress: ["Progress", "消费进度"],
   noProgress: ["The group has no offsets", "该消费者组没有消费位点"],
   consumerOffset: ["Consumer offset", "消费位点"],
-  owner: ["Locked by", "锁持有者"],
+  owner: ["Lock holder or last reader", "锁持有者或最近拉取者"],
   clientId: ["Client ID", "客户端 ID"],
   language: ["Language", "语言"],
   subscriptions: ["Subscriptions", "订阅关系"],
-  noClients: ["No consumer is connected to this node", "没有消费者连接到本节点"],
+  noClients: ["No consumer is connected", "没有已连接的消费者"],
+  lagSize: ["Lag size", "堆积大小"],
+  lagSizeHint: ["Estimated, on each node", "每个节点上的估算值"],
+  diagnosis: ["Diagnosis", "诊断"],
+  heldBytes: [(size: string) => `About ${size} of unconsumed messages`, (size) => `未消费的消息约 ${size}`],
+
+  unsubscribe: ["Unsubscribe", "取消订阅"],
+  unsubscribeEffect: [
+    (group: string, topic: string, lag: number) =>
+      `This deletes the offsets of the group ${group} in ${topic}, where it has ${plural(lag, "unconsumed message")}. The group then no longer keeps that topic's messages on the disk.`,
+    (group, topic, lag) =>
+      `将删除消费者组 ${group} 在 ${topic} 中的消费位点，其中还有 ${formatNumber(lag)} 条消息未消费。此后该主题的消息不再为该组保留。`,
+  ],
+  stillSubscribed: [
+    (client: string) => `The consumer ${client} still subscribes to this topic. Stop it first.`,
+    (client) => `消费者 ${client} 仍在订阅该主题，请先将其停止。`,
+  ],
+  unsubscribed: [(group: string) => `Removed the subscription of ${group}`, (group) => `已取消 ${group} 的订阅`],
 
   reset: ["Reset offset", "重置位点"],
   resetTitle: [(group: string) => `Reset the offset of ${group}`, (group) => `重置 ${group} 的消费位点`],
@@ -152,6 +177,43 @@ export const messageTypes = defineMessages({
   FIFO: ["FIFO", "顺序消息"],
   DELAY: ["Delayed", "定时/延时消息"],
   TRANSACTION: ["Transactional", "事务消息"],
+  PRIORITY: ["Priority", "优先级消息"],
+});
+
+/** The problem of each kind of finding. */
+export const findingProblems = defineMessages({
+  duplicate_client_id: ["Several consumers have the same client ID, so they read the same queues.", "多个消费者的客户端 ID 相同，因此它们读取相同的队列。"],
+  different_subscriptions: [
+    "The members subscribe differently, so messages are skipped or queues stay unread.",
+    "组内成员的订阅关系不一致，因此有消息被跳过，或有队列无人读取。",
+  ],
+  no_consumer: ["The group has unconsumed messages, but no connected consumer subscribes to them.", "该组有未消费的消息，但没有已连接的消费者订阅它们。"],
+  unread_queues: ["These queues have unconsumed messages, but no consumer has read them for a minute.", "这些队列有未消费的消息，但已有一分钟没有消费者读取。"],
+  blocked_queue: ["An ordered queue waits for one message, whose listener fails or does not return.", "顺序队列被一条消息阻塞，监听器处理该消息时失败或一直未返回。"],
+  unused_subscription: [
+    "No consumer has named this topic for mq.unused_subscription_hours.",
+    "在 mq.unused_subscription_hours 设定的时间内，没有消费者订阅过该主题。",
+  ],
+  held_messages: ["Messages that would otherwise be deleted stay on the disk for this group.", "本应删除的消息因该组尚未消费而仍保留在磁盘上。"],
+});
+
+export const findingRemedies = defineMessages({
+  duplicate_client_id: ["Give each process its own instanceName, or remove that setting.", "请为每个进程设置不同的 instanceName，或删除该配置。"],
+  different_subscriptions: [
+    "Give all members the same topics and filters, or use a separate group for each application.",
+    "请让所有成员使用相同的主题和过滤条件，或为每个应用使用单独的消费者组。",
+  ],
+  no_consumer: ["Start a consumer. If the group no longer needs the topic, unsubscribe it.", "请启动消费者。如果该组不再需要此主题，请取消订阅。"],
+  unread_queues: [
+    "A queue's last reader stops when its buffer is full: check its listener for a call that hangs. If there is no reader, check the members' subscriptions and allocation strategies.",
+    "队列的最近拉取者在缓冲区满后会停止拉取，请检查其监听器中是否有卡住的调用。如果没有拉取者，请检查各成员的订阅关系和队列分配策略。",
+  ],
+  blocked_queue: ["Fix the listener or limit its retries. To give up the message, skip it.", "请修复监听器或限制其重试次数。如果要放弃这条消息，请跳过它。"],
+  unused_subscription: [
+    "If the group no longer needs the topic, unsubscribe it. Its offsets keep messages on the disk unless mq.release_unused_subscriptions is set.",
+    "如果该组不再需要此主题，请取消订阅。除非设置了 mq.release_unused_subscriptions，否则其消费位点会使消息一直保留在磁盘上。",
+  ],
+  held_messages: ["Let the consumers catch up. To give up the messages, skip them.", "请让消费者消费完堆积。如果要放弃这些消息，请跳过它们。"],
 });
 
 /** RocketMQ's permission bits. */
