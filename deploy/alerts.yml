@@ -169,7 +169,10 @@ groups:
         annotations:
           summary: "Consumer group {{ $labels.consumer_group }} lags by {{ $value | humanizeDuration }}; run diwan mq group get '{{ $labels.consumer_group }}'"
       - alert: DiwanNewDeadLetters
-        expr: max by (consumer_group) (increase(diwan_mq_dead_letters_total[10m])) > 0
+        # A node's count dips while it replays its log, which increase() would take for a reset.
+        expr: >-
+          max by (consumer_group) (diwan_mq_dead_letters_total)
+          > max by (consumer_group) (max_over_time(diwan_mq_dead_letters_total[10m] offset 10m))
         labels: { severity: warning }
         annotations:
           summary: "Consumer group {{ $labels.consumer_group }} has new dead letters; run diwan mq dlq list '{{ $labels.consumer_group }}'"

@@ -166,6 +166,9 @@ fn the_shared_token_uses_the_job_api_and_invalid_input_is_rejected() {
         assert_eq!(response["code"], code, "{body}: {response}");
     }
 
+    let (status, _) = server.send_with_token(TOKEN, "PUT /job/v1/tokens/bank", "{}");
+    assert_eq!(status, 403);
+
     for (app, token, status) in [
         ("bank", "long-enough", 200),
         ("shop", "long-enough", 409),

@@ -25,7 +25,7 @@ pub struct QueueNode {
     name_server: String,
     broker: String,
     pub grpc: String,
-    config: PathBuf,
+    pub config: PathBuf,
 }
 
 pub fn start_queue(root: &Path) -> QueueNode {

@@ -9,7 +9,7 @@ use diwan_core_auth::{
     AuthError, Authenticator, LOCAL_ONLY, Login, Principal, Role, bearer_token, json_rejection,
     reject_foreign_pages,
 };
-use diwan_wire_admin::routes::declared_access;
+use diwan_wire_admin::routes::{Access, declared_access};
 
 use super::tokens::TokenHolder;
 use super::{Jobs, TOKEN_HEADER};
@@ -73,6 +73,12 @@ async fn authorize_request(
         let Some(principal) = access.token_principal(&holder) else {
             return json_rejection(StatusCode::FORBIDDEN, SHARED_TOKEN_DENIED);
         };
+
+        if needed_access == Access::Admin {
+            let message = "a job token may not manage tokens; log in as an administrator \
+                           (job.login), or use the admin port";
+            return json_rejection(StatusCode::FORBIDDEN, message);
+        }
 
         request.extensions_mut().insert(principal.clone());
         let mut response = match principal.require_access(needed_access) {
