@@ -51,9 +51,9 @@ fn nodes_to_add(
     system_group: &str,
 ) -> Vec<PeerId> {
     let system = own.logs.get(system_group);
-    if system.and_then(|log| log.leader.as_ref()) != Some(&own.name) {
+    let Some(system) = system.filter(|log| log.leader.as_ref() == Some(&own.name)) else {
         return Vec::new();
-    }
+    };
 
     let standbys = own.standbys();
     let is_missing = |report: &&HealthReport| {
@@ -61,7 +61,12 @@ fn nodes_to_add(
             .wants_to_join
             .iter()
             .filter_map(|log| own.logs.get(log));
-        !standbys.contains(&report.name)
+        // A removed node has the old entries of the system group, and asks only for new logs.
+        let is_new_or_member = system.voters.contains(&report.name)
+            || report.wants_to_join.iter().any(|log| log == system_group);
+
+        is_new_or_member
+            && !standbys.contains(&report.name)
             && logs.any(|log| log.leader.is_some() && !log.voters.contains(&report.name))
     };
     let missing = reports.values().filter(is_missing);
@@ -120,6 +125,13 @@ mod tests {
                 &without_new,
                 &without_new,
                 "mq",
+                false,
+            ),
+            (
+                "removed, with a new role",
+                &without_new,
+                &without_new,
+                "tx",
                 false,
             ),
             ("standby", &with_standby, &without_new, "tx", false),

@@ -51,7 +51,9 @@ fn read_as_backup_and_upload(data: &[u8]) {
 
     let ends = [(LOG.to_owned(), LogEnd::default())].into();
     let mut logs = RollForward::new(Origin::default(), ends, Until::Time(1));
-    let _ = logs.read_upload(&store, "upload", |_, _| Ok::<(), BackupError>(()));
+    let _ = logs.read_upload(&store, "upload", Until::Time(1), |_, _| {
+        Ok::<(), BackupError>(())
+    });
 }
 
 /// Returns the fuzz seeds: a backup and an upload with every kind of part, and each part's content.

@@ -45,7 +45,7 @@ pub use read::{read_head, verify_backup, verify_until};
 pub use restore::{
     AUDIT_DIRECTORY, PAUSED_TAG, RestoreError, RestoreOptions, Restored, restore_backup,
 };
-pub use roll_forward::{Until, Uploads};
+pub use roll_forward::{Until, Uploads, find_crossing};
 pub use settings::{SETTINGS_FILE, restored_settings};
 pub use shared::{FileStore, SHARED_DIRECTORY, SharedFile, SharedFileState, SharedFiles};
 pub use upload::{

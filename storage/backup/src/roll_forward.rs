@@ -32,6 +32,31 @@ impl Until {
     }
 }
 
+/// Returns the position of the time in `times_ms` with which a clock has reached `target_ms`, or
+/// `None` if it has not. The clock has shown `start_ms` before the first of them.
+///
+/// A clock that was corrected can reach a time twice. The smaller step counts then, because the
+/// other one is the jump.
+pub fn find_crossing(
+    start_ms: u64,
+    times_ms: impl Iterator<Item = u64>,
+    target_ms: u64,
+) -> Option<usize> {
+    let mut crossings = Vec::new();
+    let mut previous_ms = start_ms;
+    for (position, time_ms) in times_ms.enumerate() {
+        if time_ms >= target_ms && (previous_ms < target_ms || position == 0) {
+            crossings.push((time_ms.saturating_sub(previous_ms), Some(position)));
+        }
+        previous_ms = time_ms;
+    }
+
+    if previous_ms < target_ms {
+        crossings.push((target_ms - previous_ms, None));
+    }
+    crossings.into_iter().min()?.1
+}
+
 /// The uploads that continue a backup.
 #[derive(Clone, Copy)]
 pub struct Uploads<'a> {
@@ -39,7 +64,7 @@ pub struct Uploads<'a> {
     pub store: &'a dyn FileStore,
     /// The names of the uploads, oldest first. They may overlap each other and the backup.
     pub names: &'a [String],
-    /// The moment after which entries are ignored.
+    /// The moment after which the entries of the last upload are ignored.
     pub until: Until,
 }
 
@@ -83,7 +108,14 @@ pub(crate) fn continue_backup<S: UploadSink>(
     let mut logs = RollForward::new(origin, ends, uploads.until);
 
     for name in uploads.names {
-        let audit_lines = logs.read_upload(uploads.store, name, |log, entries| {
+        let is_last = uploads.names.last() == Some(name);
+        let until = if is_last {
+            uploads.until
+        } else {
+            Until::Latest
+        };
+
+        let audit_lines = logs.read_upload(uploads.store, name, until, |log, entries| {
             attachments.observe_later_entries(log, &entries)?;
             total.entries += entries.len() as u64;
             sink.append_entries(log, entries)
@@ -137,24 +169,20 @@ impl RollForward {
         }
     }
 
-    /// Verifies a whole upload, and passes its new entries up to the chosen moment to `append`.
-    /// Returns its audit lines up to that moment. The errors of the upload name it. Uploads after
-    /// that moment are ignored.
+    /// Verifies a whole upload, and passes its new entries up to `until` to `append`. Returns its
+    /// audit lines up to the chosen moment. The errors of the upload name it.
     pub(crate) fn read_upload<E: From<BackupError>>(
         &mut self,
         store: &dyn FileStore,
         name: &str,
+        until: Until,
         mut append: impl FnMut(&str, Vec<Entry>) -> Result<(), E>,
     ) -> Result<Vec<String>, E> {
-        if self.next_mark.is_some() {
-            return Ok(Vec::new());
-        }
-
         let in_upload = |error: BackupError| error.in_file(name);
         let input = BufReader::new(store.open(name).map_err(in_upload)?);
         let mut reader = UploadReader::begin(input).map_err(in_upload)?;
         self.check_link(&reader.head).map_err(in_upload)?;
-        let target = self.choose_mark(&reader.head).map_err(in_upload)?;
+        let (target, next_mark) = self.choose_marks(&reader.head, until).map_err(in_upload)?;
 
         while let Some((log, mut entries)) = self.read_batch(&mut reader).map_err(in_upload)? {
             let last_index = target.indexes.get(&log).copied().unwrap_or(0);
@@ -177,12 +205,12 @@ impl RollForward {
             }
         }
 
-        if target.started_ms >= self.mark.started_ms {
+        // The indexes are compared first, because the clock may have been set back.
+        if (&target.indexes, target.started_ms) >= (&self.mark.indexes, self.mark.started_ms) {
             self.mark = target;
         }
+        self.next_mark = next_mark;
         self.hashes.insert(name.to_owned(), reader.sha256());
-        let mut marks = reader.head.marks.into_iter();
-        self.next_mark = marks.find(|mark| !self.until.includes(mark.ended_ms));
 
         let lines = reader.head.audit_lines.into_iter();
         let included = lines.filter(|(time_ms, _)| self.until.includes(*time_ms));
@@ -207,9 +235,13 @@ impl RollForward {
         }
     }
 
-    /// Returns the mark up to which an upload is appended. It is the current one if the upload
-    /// starts after the chosen moment.
-    fn choose_mark(&self, head: &UploadHead) -> Result<Mark, BackupError> {
+    /// Returns the mark up to which an upload is appended, and the mark after it. The first is the
+    /// current one if the upload starts after `until`.
+    fn choose_marks(
+        &self,
+        head: &UploadHead,
+        until: Until,
+    ) -> Result<(Mark, Option<Mark>), BackupError> {
         if head.cluster != self.cluster {
             return Err(BackupError::OtherCluster {
                 expected: self.cluster.clone(),
@@ -217,9 +249,19 @@ impl RollForward {
             });
         }
 
-        let marks = head.marks.iter();
-        let included = marks.take_while(|mark| self.until.includes(mark.ended_ms));
-        Ok(included.last().unwrap_or(&self.mark).clone())
+        let times_ms = head.marks.iter().map(|mark| mark.ended_ms);
+        let first_excluded = match until {
+            Until::Latest => None,
+            Until::Time(until_ms) => {
+                find_crossing(self.mark.ended_ms, times_ms, until_ms.saturating_add(1))
+            }
+        };
+
+        let (included, excluded) = head
+            .marks
+            .split_at(first_excluded.unwrap_or(head.marks.len()));
+        let target = included.last().unwrap_or(&self.mark);
+        Ok((target.clone(), excluded.first().cloned()))
     }
 
     /// Returns the next entries of the upload without those that the log already has.
@@ -341,10 +383,13 @@ mod tests {
         for (number, content) in (1..).zip(uploads) {
             let name = format!("upload-{number}");
             let store = BTreeMap::from([(name.clone(), content)]);
-            logs.read_upload(&store, &name, |_, entries| {
+            logs.read_upload(&store, &name, until, |_, entries| {
                 appended.extend(entries.iter().map(|entry| entry.id.index));
                 Ok::<(), BackupError>(())
             })?;
+            if logs.next_mark.is_some() {
+                break;
+            }
         }
         Ok((appended, logs.reached_ms()))
     }
@@ -366,6 +411,21 @@ mod tests {
         ] {
             let result = roll_forward(mark(2, 3), uploads.clone(), until).unwrap();
             assert_eq!(result, (expected.to_vec(), reached_ms), "{until:?}");
+        }
+    }
+
+    #[test]
+    fn a_brief_error_of_the_clock_does_not_move_the_restored_moment() {
+        for wrong_second in [1, 9_000] {
+            let seconds = [5_001, wrong_second, 5_003, 5_004, 5_005];
+            let marks = Vec::from_iter(seconds.into_iter().zip(1..).map(|(at, n)| mark(at, n)));
+            let uploads = vec![upload("c", id(0), &marks)];
+
+            for (until_ms, count) in [(5_004_500, 4), (5_005_500, 5)] {
+                let result = roll_forward(mark(5_000, 0), uploads.clone(), Until::Time(until_ms));
+                let expected = (Vec::from_iter(1..=count), until_ms - 500);
+                assert_eq!(result.unwrap(), expected, "{wrong_second}");
+            }
         }
     }
 

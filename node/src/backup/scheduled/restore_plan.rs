@@ -1,5 +1,6 @@
 //! Selects the files from which a moment is restored or verified.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufReader};
 use std::path::Path;
 
@@ -7,6 +8,7 @@ use diwan_storage_backup::{
     BackupError, FileStore, Head, Origin, Total, Until, Uploads, verify_until,
 };
 
+use super::cleanup::read_manifest;
 use super::directory::{
     BackupDirectory, Contents, DirectoryAccess, DirectoryError, parse_location, split_file_name,
     to_timestamp,
@@ -101,19 +103,29 @@ impl RestorePlan {
     }
 }
 
+/// The files that a verification reads.
+pub(super) struct VerificationPlan {
+    /// The last moment after the newest backup.
+    pub(super) newest: RestorePlan,
+    /// The continuation of the older backup that was the newest at the previous verification.
+    pub(super) earlier: Option<RestorePlan>,
+    /// A description of a missing file that only the older backups need.
+    pub(super) earlier_gap: Option<String>,
+}
+
 impl BackupDirectory {
-    /// Returns the plan for the last moment after `newest`. If an older backup was the newest at
-    /// `since_ms`, also returns the plan that continues that one.
+    /// `since_ms` is the moment that the previous run has verified.
     pub(super) fn plan_verification(
         &self,
         newest: Option<BackupName>,
         since_ms: Option<u64>,
-    ) -> Result<(RestorePlan, Option<RestorePlan>), DirectoryError> {
+    ) -> Result<VerificationPlan, DirectoryError> {
         let newest = newest.ok_or_else(|| DirectoryError::NoBackup(self.location.to_string()))?;
+        let files = self.store.list()?;
         let Contents {
             backups,
             mut uploads,
-        } = Contents::from_files(&self.store.list()?);
+        } = Contents::from_files(&files);
         self.drop_unlinked_uploads(&mut uploads);
 
         let timeline = Timeline::new(&self.read_origin(newest)?, &uploads);
@@ -131,12 +143,35 @@ impl BackupDirectory {
             .find(was_started)
             .or(backups.last())
             .filter(|backup| since_ms.is_some() && **backup < newest);
-        let earlier_plan = earlier.map(|&backup| {
+        let mut plan = VerificationPlan {
+            newest: self.plan(newest, needed),
+            earlier: None,
+            earlier_gap: self.find_missing_segment(&backups, &files),
+        };
+
+        if let Some(&backup) = earlier {
             // The run reports an unreadable backup when it reads it again.
             let origin = self.read_origin(backup).unwrap_or_default();
-            self.plan(backup, Timeline::new(&origin, &uploads).all_uploads().0)
-        });
-        Ok((self.plan(newest, needed), earlier_plan))
+            let timeline = Timeline::new(&origin, &uploads);
+            let (needed, end) = timeline.all_uploads();
+
+            plan.earlier = Some(self.plan(backup, needed));
+            if let Shortfall::MissingUpload { .. } = end {
+                plan.earlier_gap = Some(end.to_string());
+            }
+        }
+        Ok(plan)
+    }
+
+    /// A shared segment is older than the backups that need it, so a rule of the bucket that deletes
+    /// old objects reaches it first.
+    fn find_missing_segment(&self, backups: &[BackupName], files: &[String]) -> Option<String> {
+        let files = BTreeSet::from_iter(files);
+        backups.iter().find_map(|backup| {
+            let segments = read_manifest(&*self.store, *backup).ok()?.segments;
+            let missing = segments.iter().find(|segment| !files.contains(segment))?;
+            Some(format!("{missing} is missing, which {backup} needs"))
+        })
     }
 
     fn plan(&self, backup: BackupName, uploads: &[UploadName]) -> RestorePlan {

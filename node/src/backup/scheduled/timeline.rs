@@ -1,7 +1,7 @@
 //! Decides which uploads continue a backup up to a moment. It performs no I/O.
 
 use diwan_core_cold::ColdSort as _;
-use diwan_storage_backup::{Origin, Until};
+use diwan_storage_backup::{Origin, Until, find_crossing};
 
 use super::name::UploadName;
 
@@ -63,8 +63,8 @@ impl Timeline {
 
     /// Returns the first and the last time that can be restored, in milliseconds.
     pub(super) fn range_ms(&self) -> (u64, u64) {
-        let ends = self.uploads.iter().map(|upload| upload.until_ms);
-        (self.start_ms, ends.fold(self.start_ms, u64::max))
+        let last_ms = self.uploads.last().map_or(0, |upload| upload.until_ms);
+        (self.start_ms, last_ms.max(self.start_ms))
     }
 
     /// Returns the uploads up to the first interruption, and the reason for their end.
@@ -79,8 +79,8 @@ impl Timeline {
             Until::Latest => Err(self.end),
             Until::Time(until_ms) if until_ms <= self.start_ms => Ok(&[]),
             Until::Time(until_ms) => {
-                let mut uploads = self.uploads.iter();
-                let last = uploads.position(|upload| upload.until_ms >= until_ms);
+                let ends_ms = self.uploads.iter().map(|upload| upload.until_ms);
+                let last = find_crossing(self.start_ms, ends_ms, until_ms);
                 Ok(&self.uploads[..=last.ok_or(self.end)?])
             }
         }
@@ -135,6 +135,8 @@ mod tests {
         let complete = &[(1, 1, 10), (1, 2, 20), (1, 2, 25), (1, 3, 30)][..];
         let incomplete = &[(1, 2, 20), (1, 4, 40)][..];
         let interrupted = &[(1, 2, 20), (2, 1, 90)][..];
+        let once_ahead = &[(1, 2, 900), (1, 3, 30), (1, 4, 40), (1, 5, 50)][..];
+        let once_behind = &[(1, 2, 20), (1, 3, 25), (1, 4, 1), (1, 5, 35)][..];
         let missing = Shortfall::MissingUpload {
             chain: 1,
             number: 3,
@@ -151,6 +153,13 @@ mod tests {
             (incomplete, Until::Latest, Err(missing)),
             (interrupted, Until::Time(50), Err(Shortfall::Gap)),
             (interrupted, Until::Latest, Err(Shortfall::Gap)),
+            (once_ahead, Until::Time(35), Ok(vec![900, 30, 40])),
+            (
+                once_ahead,
+                Until::Time(60),
+                Err(Shortfall::AfterNewestUpload),
+            ),
+            (once_behind, Until::Time(22), Ok(vec![20, 25])),
             (&[], Until::Latest, Ok(vec![])),
         ] {
             assert_eq!(select(uploads, until), expected, "{uploads:?} {until:?}");

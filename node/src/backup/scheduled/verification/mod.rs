@@ -67,6 +67,19 @@ impl Verification {
         delay_s == 0 || has_passed(self.finished_s, delay_s, now_s)
     }
 
+    /// Returns whether the retention has deleted the verified backup, or the newest one is a whole
+    /// interval after the verified moment, as after an outage.
+    fn is_outdated(&self, record: &Record, keep: usize, interval_s: u64) -> bool {
+        let (Some(verified), Some(newest), None) = (self.backup, record.newest, &record.defect)
+        else {
+            return false;
+        };
+
+        let later_backups = newest.sequence.saturating_sub(verified.sequence);
+        let is_old = |moment_ms: u64| moment_ms / 1_000 + interval_s <= newest.started_s;
+        later_backups > 0 && (later_backups >= keep as u64 || self.moment_ms.is_some_and(is_old))
+    }
+
     /// Returns whether a new backup may cure the damage. It has not if the same reason returns.
     fn needs_backup_for(&self, reason: &str) -> bool {
         let previous = self.failure.as_ref();
@@ -140,6 +153,20 @@ mod tests {
         let unreadable = passed.after_run(&record, Verdict::Unreadable("503".to_owned()), 20);
         assert_eq!(unreadable.verified_ms(&record), Some(7));
         assert!(!unreadable.is_due(&record, DAY_S, 21) && unreadable.is_due(&record, DAY_S, 22));
+    }
+
+    #[test]
+    fn a_run_follows_the_deletion_of_the_verified_backup_and_an_outage() {
+        let record = after_backup(&Record::default(), 1);
+        let passed = Verification::default().after_run(&record, restorable(), 10);
+
+        for (sequence, started_s, expected) in [(3, 0, false), (4, 0, true), (2, DAY_S, true)] {
+            let later = record.after_success(BackupName {
+                sequence,
+                started_s,
+            });
+            assert_eq!(passed.is_outdated(&later, 3, DAY_S), expected, "{sequence}");
+        }
     }
 
     #[test]

@@ -50,9 +50,10 @@ async fn verify_if_due(
     let previous = records.read_local_verification(&record).unwrap_or_default();
     let inspection = backups.uploads.inspection.lock().clone();
     let is_inspected = inspection.is_some_and(|last| last.cluster == record.cluster);
-    if !is_inspected
-        || !previous.is_due(&record, backups.settings.verify_interval_s, backups.now_s())
-    {
+    let settings = &backups.settings;
+    let is_due = previous.is_due(&record, settings.verify_interval_s, backups.now_s())
+        || previous.is_outdated(&record, settings.keep, settings.verify_interval_s);
+    if !is_inspected || !is_due {
         return Ok(());
     }
 
@@ -171,24 +172,24 @@ impl Run {
         let idle_ms = backups.runtime.block_on(complete_moment_ms(backups));
 
         let directory = backups.open_directory(&self.record.cluster)?;
-        let (newest, earlier) = directory.plan_verification(self.record.newest, self.since_ms)?;
-        let (head, total, reached_ms) = self.roll_forward(&newest)?;
+        let plan = directory.plan_verification(self.record.newest, self.since_ms)?;
+        let (head, total, reached_ms) = self.roll_forward(&plan.newest)?;
         check_objects(&head, &total, None)?;
 
         // The uploads before a new backup are not needed for the newest moment, but a restore to an
         // earlier time reads them.
-        let earlier_damage = match earlier.map(|plan| self.roll_forward(&plan)) {
+        let damage = match plan.earlier.map(|earlier| self.roll_forward(&earlier)) {
             Some(Err(error)) if error.is_transient() => return Err(error.into()),
-            Some(Err(error)) => Some(format!(
-                "moments before {} are affected: {error}",
-                newest.backup
-            )),
-            Some(Ok(_)) | None => None,
+            Some(Err(error)) => Some(error.to_string()),
+            Some(Ok(_)) | None => plan.earlier_gap,
         };
+        let backup = plan.newest.backup;
 
+        // A restore rejects a time before the end of the backup's own mark.
+        let first_ms = head.origin.map(|origin| origin.mark.ended_ms);
         Ok(Verdict::Restorable {
-            moment_ms: reached_ms.max(idle_ms).unwrap_or_default(),
-            earlier_damage,
+            moment_ms: reached_ms.max(idle_ms).max(first_ms).unwrap_or_default(),
+            earlier_damage: damage.map(|it| format!("moments before {backup} are affected: {it}")),
         })
     }
 
