@@ -28,7 +28,7 @@ impl MessageLog {
         let mut properties = Cow::Borrowed(&delivered.properties);
         let mut reconsume_times = delivered.reconsume_times;
 
-        if let Some(due_ms) = delivered.due_ms {
+        if let Some(due_ms) = delivered.due_ms.filter(|ms| *ms > delivered.stored_ms) {
             add_delay_properties(properties.to_mut(), delivered, due_ms);
         }
         if stored.topic.starts_with("%DLQ%")
@@ -101,10 +101,9 @@ fn add_delay_properties(properties: &mut Properties, delivered: &DeliveredMessag
     properties.set(key::REAL_QUEUE, delivered.message.queue.to_string());
 
     if properties.get(key::TIMER_DELIVER_MS).is_some() {
-        let dequeued_ms = due_ms.max(delivered.stored_ms);
         properties.set("TIMER_OUT_MS", due_ms.to_string());
         properties.set("TIMER_ENQUEUE_MS", delivered.stored_ms.to_string());
-        properties.set("TIMER_DEQUEUE_MS", dequeued_ms.to_string());
+        properties.set("TIMER_DEQUEUE_MS", due_ms.to_string());
     }
 }
 

@@ -264,6 +264,8 @@ pub(super) fn forward_reply(peer: &ClientConnection, request: &Request) -> Handl
 
     let now_ms = peer.messages.now_ms();
     properties.set("PUSH_REPLY_TIME", now_ms.to_string());
+    properties.set(key::REGION, REGION);
+    properties.set(key::TRACE_ON, "true");
     let mut command = diwan_wire_rocketmq::Command::request(code::PUSH_REPLY_MESSAGE_TO_CLIENT, 0);
     let host = peer.messages.store_host();
     // The client's header type requires all of these fields. Those that a reply does not use have
