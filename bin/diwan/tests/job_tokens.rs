@@ -114,16 +114,7 @@ fn an_executor_gets_the_shared_token_only_until_that_is_retired() {
         }
     });
     server.put_group("bank", &[&address]);
-    server.job_cli_ok(&[
-        "add",
-        "job",
-        "--app",
-        "bank",
-        "--handler",
-        "h",
-        "--block",
-        "COVER_EARLY",
-    ]);
+    server.job_cli_ok(&["add", "job", "--app", "bank", "--handler", "h"]);
 
     let own = set_token(&server, &["bank", "--keep-old"]);
     server.job_cli_ok(&["trigger", "job"]);
@@ -136,10 +127,14 @@ fn an_executor_gets_the_shared_token_only_until_that_is_retired() {
     server.job_cli_ok(&["token", "retire", "bank"]);
     server.job_cli_ok(&["trigger", "job", "--params", "later"]);
     server.wait_for_runs("job", |runs| {
-        runs.iter().any(|run| run["state"] == "FAILED")
+        let is_explained = |run: &Value| run["message"].to_string().contains("token is wrong");
+        runs.iter()
+            .any(|run| run["state"] == "FAILED" && is_explained(run))
     });
     let later = received.try_iter().filter(|(params, _)| params == "later");
-    assert_eq!(Vec::from_iter(later.map(|(_, token)| token)), [own]);
+    let mut tokens = Vec::from_iter(later.map(|(_, token)| token));
+    tokens.dedup();
+    assert_eq!(tokens, [own]);
 
     let report = server.node.cli(&["security", "check"]).1;
     assert!(!report.contains("as bank"), "{report}");

@@ -66,6 +66,7 @@ fn the_first_import_sets_the_zone_of_new_jobs_and_moves_no_other_job() {
     server.job_cli_ok(&["zone", "set", "Asia/Tokyo"]);
     assert_eq!(add_by_form(&server, "later"), "Asia/Tokyo");
     assert_eq!(zone_of(&server, "form"), "Asia/Shanghai");
+    assert_eq!(add_by_command(&server, "command"), "Asia/Shanghai");
 
     let (_, _, error) = server.job_cli(&["zone", "set", "GMT+8"]);
     assert!(error.contains("use Asia/Shanghai"), "{error}");

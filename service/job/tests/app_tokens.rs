@@ -1,7 +1,8 @@
 //! Tests for the tokens of applications.
 
 use diwan_service_job::state::{
-    Command, CommandResult, Misfire, Outcome, Rejection, RunState, Scheduler, TokenChange,
+    Command, CommandResult, ExecutorToken, Misfire, Outcome, Rejection, RunState, Scheduler,
+    TokenChange, fingerprint,
 };
 use diwan_storage_service_host::{Service as _, State};
 
@@ -97,6 +98,52 @@ fn a_revoked_token_loses_its_registrations() {
         change(&mut harness, "bank", token_change).unwrap();
         assert_eq!(harness.state.addresses("bank").count(), executor_count);
     }
+}
+
+#[test]
+fn an_executor_gets_only_the_token_with_which_it_has_registered() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    harness.register("http://shared/");
+    change(&mut harness, "bank", rotate("first")).unwrap();
+    let registration = Command::AppRegister {
+        app: "bank".into(),
+        address: "http://own/".into(),
+        token: fingerprint(b"first"),
+    };
+    harness.apply(registration).unwrap();
+    let first = || ExecutorToken::Registered("first".to_owned().into());
+
+    for (token_change, expected) in [
+        (rotate("first"), [ExecutorToken::Shared, first()]),
+        (TokenChange::RetireOld, [ExecutorToken::None, first()]),
+        (rotate("second"), [ExecutorToken::None, first()]),
+        (replace("third"), [ExecutorToken::None, ExecutorToken::None]),
+    ] {
+        change(&mut harness, "bank", token_change).unwrap();
+
+        let token_for = |address| harness.state.executor_token("bank", address);
+        assert_eq!(["http://shared/", "http://own"].map(token_for), expected);
+        assert_eq!(token_for("http://unknown/"), ExecutorToken::None);
+        let valid = expected.iter().filter(|it| **it != ExecutorToken::None);
+        assert_eq!(harness.state.addresses("bank").count(), valid.count());
+    }
+}
+
+#[test]
+fn a_finished_run_keeps_its_application_when_its_job_is_deleted() {
+    let mut harness = SchedulerHarness::new(Misfire::DoNothing);
+    change(&mut harness, "bank", replace("secret")).unwrap();
+    let run = harness.trigger("poll");
+    let outcome = Outcome::new(200, String::new());
+    let app = "bank".to_owned();
+    harness
+        .apply(Command::AppResult { app, run, outcome })
+        .unwrap();
+    let finished = harness.runs()[0].clone();
+
+    harness.apply(Command::Remove("poll".into())).unwrap();
+
+    assert_eq!(harness.state.app_of(&finished), "bank");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::http::{CallError, Endpoint, HttpClient};
 use super::tokens::AccessTokens;
 use super::xxl_admin::TOKEN_HEADER;
-use crate::state::{AppToken, Block, RunDispatch, Scheduler};
+use crate::state::{Block, ExecutorToken, RunDispatch, Scheduler};
 
 /// XXL-JOB 3.5 rejects a request without the executor's application in this header.
 const APP_HEADER: HeaderName = HeaderName::from_static("xxl-job-appname");
@@ -57,7 +57,7 @@ pub(super) struct ExecutorResponse {
 
 impl ExecutorResponse {
     /// Returns whether the executor has rejected the token, and thus has not executed the request.
-    fn is_token_rejection(&self) -> bool {
+    pub(super) fn is_token_rejection(&self) -> bool {
         self.code != 200 && WRONG_TOKEN_MESSAGES.contains(&self.message.as_str())
     }
 }
@@ -101,7 +101,7 @@ pub(super) struct ExecutorHandle<'a> {
     caller: &'a ClientState,
     /// The name under which the executor registers.
     appname: Cow<'a, str>,
-    own_token: Option<Arc<AppToken>>,
+    token: ExecutorToken,
     pub(super) address: &'a str,
     peer: Arc<Peer>,
 }
@@ -173,14 +173,14 @@ impl ExecutorClient {
 
     /// Returns a handle for calls to an executor. The caller must not hold the state's lock.
     pub(super) fn executor<'a>(&'a self, app: &'a str, address: &'a str) -> ExecutorHandle<'a> {
-        let (appname, own_token) = {
+        let (appname, token) = {
             let scheduler = self.0.state.lock();
             let appname = scheduler.groups().appname(app);
-            let own_token = scheduler.app_tokens().get(appname).cloned();
+            let token = scheduler.executor_token(app, address);
             if appname == app {
-                (Cow::Borrowed(app), own_token)
+                (Cow::Borrowed(app), token)
             } else {
-                (Cow::Owned(appname.to_owned()), own_token)
+                (Cow::Owned(appname.to_owned()), token)
             }
         };
 
@@ -201,7 +201,7 @@ impl ExecutorClient {
         ExecutorHandle {
             caller: &self.0,
             appname,
-            own_token,
+            token,
             address,
             peer,
         }
@@ -217,7 +217,7 @@ impl ExecutorHandle<'_> {
         run: Option<(u64, u64)>,
         body: &impl Serialize,
     ) -> Result<ExecutorResponse, CallError> {
-        let tokens = self.caller.tokens.candidates(self.own_token.as_deref());
+        let tokens = self.caller.tokens.candidates(&self.token);
         let token_count = tokens.iter().flatten().count();
         let mut index = self.peer.token_index.load(Relaxed) % token_count;
         let mut attempts_left = token_count;
@@ -394,11 +394,13 @@ impl ExecutorHandle<'_> {
 
     /// Returns whether the executor is running the job or has a run of it queued.
     pub(super) async fn is_busy(&self, job: i32) -> Result<bool, CallError> {
-        Ok(self
+        let reply = self
             .call("idleBeat", None, &json!({ "jobId": job }))
-            .await?
-            .code
-            != 200)
+            .await?;
+        if reply.is_token_rejection() {
+            return Err(CallError::NotSent(reply.message));
+        }
+        Ok(reply.code != 200)
     }
 
     /// Requests that the executor kill its runs of a job.

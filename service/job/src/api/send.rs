@@ -513,6 +513,9 @@ async fn offer_run(
         Ok(reply) if reply.code == 200 || reply.message.contains(ALREADY_QUEUED_MARKER) => {
             OfferResult::Accepted
         }
+        Ok(reply) if reply.is_token_rejection() => {
+            OfferResult::Unavailable(format!("executor {}: {}", executor.address, reply.message))
+        }
         // The executor declined the run. Ask whether that is because it is busy.
         Ok(reply) => {
             let outcome = Outcome::new(i32::try_from(reply.code).unwrap_or(500), reply.message);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use diwan_core_auth::constant_time_eq;
 
 use super::Jobs;
-use crate::state::{AppToken, OldToken};
+use crate::state::{ExecutorToken, OldToken};
 
 /// The caller that a valid token identifies.
 pub(super) enum TokenHolder {
@@ -79,15 +79,15 @@ impl AccessTokens {
         &self.token(kind).secret
     }
 
-    /// Returns the tokens that the executors of an application may expect, the preferred one first.
-    ///
-    /// An application with its own token gets the shared one only while it moves away from that.
-    /// Otherwise its executor could learn the shared token by rejecting its own.
-    pub(super) fn candidates<'a>(&'a self, own: Option<&'a AppToken>) -> [Option<&'a str>; 3] {
+    /// Returns the tokens that an executor may expect, the preferred one first.
+    pub(super) fn candidates<'a>(&'a self, token: &'a ExecutorToken) -> [Option<&'a str>; 3] {
         let primary = Some(self.secret(TokenKind::Primary));
         let accepted = Some(self.secret(TokenKind::Accepted)).filter(|it| !it.is_empty());
-        let Some(own) = own else {
-            return [primary, accepted, None];
+        let own = match token {
+            ExecutorToken::Shared => return [primary, accepted, None],
+            ExecutorToken::Registered(secret) => return [Some(secret.expose()), None, None],
+            ExecutorToken::None => return [Some(""), None, None],
+            ExecutorToken::Listed(own) => own,
         };
 
         let current = Some(own.secret.expose());

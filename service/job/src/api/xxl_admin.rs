@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::http::{Endpoint, InvalidAddress};
 use super::tokens::TokenHolder;
 use super::{Jobs, XxlRelease, callback};
-use crate::state::{Command, Executor, Rejection, Scheduler};
+use crate::state::{Command, Executor, Rejection, Scheduler, fingerprint};
 
 /// Header that carries the access token, in both directions.
 pub const TOKEN_HEADER: &str = "xxl-job-access-token";
@@ -131,7 +131,8 @@ async fn execute_executor_request(
 
     let result = match method {
         "registry" | "registryRemove" => {
-            update_registration(jobs, token_owner, body, method == "registry").await
+            let is_registering = method == "registry";
+            update_registration(jobs, (token_owner, token), body, is_registering).await
         }
         "callback" => record_results(jobs, token_owner, body).await,
         _ => Err(RequestError::invalid(format!(
@@ -148,7 +149,7 @@ async fn execute_executor_request(
 
 async fn update_registration(
     jobs: &Jobs,
-    token_owner: Option<&str>,
+    (token_owner, token): (Option<&str>, &[u8]),
     body: &[u8],
     is_registering: bool,
 ) -> Result<(), RequestError> {
@@ -158,10 +159,14 @@ async fn update_registration(
         return Err(RequestError::Invalid(reason));
     }
 
-    let command = if is_registering {
-        Command::Register { app, address }
-    } else {
-        Command::Deregister { app, address }
+    let command = match token_owner {
+        _ if !is_registering => Command::Deregister { app, address },
+        None => Command::Register { app, address },
+        Some(_) => Command::AppRegister {
+            app,
+            address,
+            token: fingerprint(token),
+        },
     };
     submit_in_batches(jobs, [command].into_iter()).await
 }

@@ -10,9 +10,14 @@ use diwan_core_auth::constant_time_eq;
 use serde::{Deserialize, Serialize};
 
 use super::executors::stable_hash;
-use super::{CommandResult, Rejection, Scheduler};
+use super::{CommandResult, Executor, Rejection, Scheduler};
 
 const TOKENS_MAX: usize = 10_000;
+
+/// Returns the number that identifies a token among the valid ones.
+pub fn fingerprint(token: &[u8]) -> u64 {
+    stable_hash(&[token])
+}
 
 /// The text of a token. Its debug output hides it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +37,7 @@ impl Secret {
 
 impl From<String> for Secret {
     fn from(text: String) -> Self {
-        let fingerprint = stable_hash(&[text.as_bytes()]);
+        let fingerprint = fingerprint(text.as_bytes());
         Self { text, fingerprint }
     }
 }
@@ -79,6 +84,20 @@ impl AppToken {
     }
 }
 
+/// The token that the scheduler sends to an executor. The executor can keep it, so it gets only one
+/// that it has shown, unless an operator has listed its address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExecutorToken {
+    /// The value of `job.access_token`.
+    Shared,
+    /// The token with which the executor has registered.
+    Registered(Secret),
+    /// Any valid token of the application, for a static address.
+    Listed(Arc<AppToken>),
+    /// The executor's token is revoked or unknown.
+    None,
+}
+
 /// A change to the token of an application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TokenChange {
@@ -97,6 +116,16 @@ pub enum TokenChange {
 pub struct AppTokens(Arc<BTreeMap<String, Arc<AppToken>>>);
 
 impl AppTokens {
+    /// Returns the token with which an executor has registered, if it is still valid.
+    fn registered_token(&self, appname: &str, fingerprint: Option<u64>) -> ExecutorToken {
+        let mut secrets = self.get(appname).into_iter().flat_map(|it| it.secrets());
+        match secrets.find(|secret| Some(secret.fingerprint) == fingerprint) {
+            Some(secret) => ExecutorToken::Registered(secret.clone()),
+            None if fingerprint.is_none() && self.admits(None, appname) => ExecutorToken::Shared,
+            None => ExecutorToken::None,
+        }
+    }
+
     /// Returns whether no application has its own token.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -114,7 +143,7 @@ impl AppTokens {
 
     /// Returns the application whose current or old token is `sent`.
     pub fn owner(&self, sent: &[u8]) -> Option<&str> {
-        let fingerprint = stable_hash(&[sent]);
+        let fingerprint = fingerprint(sent);
         let is_match = |secret: &Secret| {
             secret.fingerprint == fingerprint && constant_time_eq(sent, &secret.text)
         };
@@ -142,18 +171,60 @@ impl Scheduler {
         &self.head.tokens
     }
 
+    /// Returns the token for requests to an executor of `app`, which is empty if it is not known.
+    pub fn executor_token(&self, app: &str, address: &str) -> ExecutorToken {
+        let tokens = &self.head.tokens;
+        let appname = self.head.groups.appname(app);
+        let Some(own) = tokens.get(appname) else {
+            let may_have_had_own = app.is_empty() && !tokens.is_empty();
+            return if may_have_had_own {
+                ExecutorToken::None
+            } else {
+                ExecutorToken::Shared
+            };
+        };
+
+        // A trigger may spell an address with or without its last slash.
+        let address = address.trim_end_matches('/');
+        let is_same = |other: &String| other.trim_end_matches('/') == address;
+        if self.head.groups.addresses(app).iter().any(is_same) {
+            return ExecutorToken::Listed(own.clone());
+        }
+
+        let first = Executor {
+            app: appname.to_owned(),
+            address: address.to_owned(),
+        };
+        let registration = self
+            .executors
+            .range(first..)
+            .take(2)
+            .find(|(executor, _)| executor.app == appname && is_same(&executor.address));
+        registration.map_or(ExecutorToken::None, |(_, presence)| {
+            tokens.registered_token(appname, presence.token)
+        })
+    }
+
+    /// Applies a change, and deregisters the executors whose token it has revoked.
+    pub(super) fn change_token(&mut self, app: &str, change: TokenChange) -> CommandResult {
+        let result = self.store_token(app.to_owned(), change);
+
+        let executors = Arc::make_mut(&mut self.executors).iter_mut();
+        for (_, presence) in executors.filter(|(executor, _)| executor.app == app) {
+            let token = self.head.tokens.registered_token(app, presence.token);
+            presence.has_left |= token == ExecutorToken::None;
+        }
+        result
+    }
+
     /// Returns 1, or 0 if the application lacks the token that the change refers to.
-    pub(super) fn change_token(&mut self, app: String, change: TokenChange) -> CommandResult {
+    fn store_token(&mut self, app: String, change: TokenChange) -> CommandResult {
         let current = self.head.tokens.get(&app).cloned();
         let changed_ms = self.head.now_ms;
 
         let token = match (change, current) {
-            (TokenChange::Replace(secret), current) => {
+            (TokenChange::Replace(secret), _) => {
                 self.check_new_token(&app, &secret)?;
-                // Whatever has registered with a revoked token must not receive the new one.
-                if current.is_none_or(|current| current.secret != secret) {
-                    self.deregister_application(&app);
-                }
                 AppToken {
                     secret,
                     old: None,
@@ -183,7 +254,6 @@ impl Scheduler {
             },
             (TokenChange::Remove, Some(_)) => {
                 Arc::make_mut(&mut self.head.tokens.0).remove(&app);
-                self.deregister_application(&app);
                 return Ok(1);
             }
             (TokenChange::RetireOld | TokenChange::Remove, None) => return Ok(0),

@@ -154,6 +154,7 @@ impl Scheduler {
             | Command::ChangeToken { .. }
             | Command::HideRuns { .. }
             | Command::Register { .. }
+            | Command::AppRegister { .. }
             | Command::Deregister { .. }
             | Command::Exclude(_)
             | Command::Tick

@@ -209,6 +209,15 @@ pub enum Command {
         /// URL of the executor.
         address: String,
     },
+    /// Like [`Self::Register`], from an executor with its application's token. Needs log version 5.
+    AppRegister {
+        /// Application of the executor.
+        app: String,
+        /// URL of the executor.
+        address: String,
+        /// The [`fingerprint`](super::fingerprint) of the token.
+        token: u64,
+    },
     /// Deregisters an executor that is shutting down.
     Deregister {
         /// Application of the executor.

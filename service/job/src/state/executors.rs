@@ -40,6 +40,10 @@ pub(super) struct Presence {
     pub(super) seen_ms: u64,
     /// Whether the executor has deregistered. It gets no new runs but may still send results.
     pub(super) has_left: bool,
+    /// The fingerprint of the application's token with which it has registered, unless it has used
+    /// the shared one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) token: Option<u64>,
 }
 
 impl Scheduler {
@@ -167,22 +171,19 @@ impl Scheduler {
         first_running.cloned()
     }
 
-    /// Applies an executor's heartbeat or deregistration.
-    pub(super) fn update_registration(&mut self, executor: Executor, is_registered: bool) {
-        let seen_ms = self.head.now_ms;
-        let executors = Arc::make_mut(&mut self.executors);
-        if is_registered {
-            let has_left = false;
-            executors.insert(executor, Presence { seen_ms, has_left });
-        } else if let Some(presence) = executors.get_mut(&executor) {
-            presence.has_left = true;
-        }
+    /// Applies an executor's heartbeat. See [`Presence::token`].
+    pub(super) fn register_executor(&mut self, executor: Executor, token: Option<u64>) {
+        let presence = Presence {
+            seen_ms: self.head.now_ms,
+            has_left: false,
+            token,
+        };
+        Arc::make_mut(&mut self.executors).insert(executor, presence);
     }
 
-    /// Excludes the registered executors of an application from new runs, until they register again.
-    pub(super) fn deregister_application(&mut self, app: &str) {
-        for (executor, presence) in Arc::make_mut(&mut self.executors) {
-            presence.has_left |= executor.app == app;
+    pub(super) fn deregister_executor(&mut self, executor: &Executor) {
+        if let Some(presence) = Arc::make_mut(&mut self.executors).get_mut(executor) {
+            presence.has_left = true;
         }
     }
 

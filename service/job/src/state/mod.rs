@@ -33,7 +33,9 @@ mod templates;
 mod workflow;
 
 pub use alarm::Alarm;
-pub use app_tokens::{AppToken, AppTokens, OldToken, Secret, TokenChange};
+pub use app_tokens::{
+    AppToken, AppTokens, ExecutorToken, OldToken, Secret, TokenChange, fingerprint,
+};
 pub use command::{Command, CommandResult, Effect, Rejection, RunDispatch};
 pub use due_times::DueTimes;
 pub use exclusions::Exclusions;

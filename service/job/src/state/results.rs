@@ -88,6 +88,7 @@ impl Scheduler {
     ) -> Result<(Arc<Run>, Arc<Spec>), Rejection> {
         let now_ms = self.head.now_ms;
         let has_version_4 = self.has_version_4();
+        let has_app_tokens = !self.head.tokens.is_empty();
         let run = self.run_mut(id).ok_or(Rejection::NoRun(id))?;
         let previous_state = run.state;
 
@@ -103,7 +104,11 @@ impl Scheduler {
         run.outcome = Some(outcome);
         run.ended_ms = Some(now_ms);
         if has_version_4 {
-            run.invocation = run.invocation().map(Box::new);
+            let spec = run.spec.as_ref().filter(|_| has_app_tokens);
+            run.invocation = run.invocation().map(|mut invocation| {
+                invocation.app = invocation.app.or_else(|| Some(spec?.app.clone()));
+                Box::new(invocation)
+            });
         }
 
         // Only a run that may continue keeps its definition: a lost run, or a workflow that an

@@ -48,6 +48,10 @@ pub struct Invocation {
     /// Maximum number of retries.
     #[serde(skip_serializing_if = "is_default")]
     pub retries: u32,
+    /// The run's application. It is stored only while applications have their own tokens, where it
+    /// selects the token for the run's executor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) app: Option<String>,
 }
 
 impl Invocation {
@@ -59,6 +63,7 @@ impl Invocation {
             handler: truncated(&spec.handler),
             params: truncated(&spec.params),
             retries: spec.retries,
+            app: None,
         }
     }
 }

@@ -198,6 +198,7 @@ impl Scheduler {
         run.spec
             .as_ref()
             .map(|spec| &*spec.app)
+            .or_else(|| run.invocation.as_ref()?.app.as_deref())
             .or_else(of_job)
             .unwrap_or_default()
     }
@@ -361,7 +362,7 @@ impl Scheduler {
                 self.head.zone = Some(zone);
                 Ok(0)
             }
-            Command::ChangeToken { app, change } => self.change_token(app, change),
+            Command::ChangeToken { app, change } => self.change_token(&app, change),
 
             // Commands of operators for runs and workflows.
             Command::Trigger {
@@ -444,11 +445,19 @@ impl Scheduler {
                 Ok(0)
             }
             Command::Register { app, address } => {
-                self.update_registration(Executor { app, address }, true);
+                self.register_executor(Executor { app, address }, None);
+                Ok(0)
+            }
+            Command::AppRegister {
+                app,
+                address,
+                token,
+            } => {
+                self.register_executor(Executor { app, address }, Some(token));
                 Ok(0)
             }
             Command::Deregister { app, address } => {
-                self.update_registration(Executor { app, address }, false);
+                self.deregister_executor(&Executor { app, address });
                 Ok(0)
             }
             Command::Exclude(exclusions) => {

@@ -358,15 +358,9 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     let xxl_rules = take_flag(&mut job, "xxl_rules")?;
     let mut spec = parse_spec(job)?;
 
-    // A job that runs in UTC for lack of a zone must not move when it is saved again or copied.
-    let runs_in_utc = |job: &Job| job.schedule().is_cron_without_zone();
-    if spec.schedule.is_cron_without_zone()
-        && !is_export
-        && !stored_job.as_ref().is_some_and(runs_in_utc)
-    {
-        // The zone may just have been set through another node.
-        jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
-        zone::fill_in_zone(&jobs, &mut spec.schedule);
+    // An exported job without a zone runs in UTC, and so must its copy.
+    if spec.schedule.is_cron_without_zone() && !is_export {
+        spec.schedule.zone = zone::default_zone(&jobs, stored_job.as_ref()).await;
     }
 
     check_job(name, &spec)?;

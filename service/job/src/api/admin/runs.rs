@@ -267,14 +267,18 @@ pub(in crate::api) async fn read_log(
         .fetch_log(run.id, run.due_ms, from)
         .await;
     let log = log.map_err(|error| ApiError::new(ErrorCode::UpstreamFailed, error))?;
+    if log.is_token_rejection() {
+        let message = format!("executor {executor}: {}", log.message);
+        return Err(ApiError::new(ErrorCode::UpstreamFailed, message));
+    }
 
+    // The Python executor returns this text as the next line of a log that it lacks, for any `from`.
+    let text = log.content["logContent"].as_str().unwrap_or_default();
+    let has_lines = !text.starts_with("No such logid");
     Ok(RunLog {
         from,
-        to: log.content["toLineNum"].as_i64(),
-        text: log.content["logContent"]
-            .as_str()
-            .unwrap_or_default()
-            .to_owned(),
+        to: log.content["toLineNum"].as_i64().filter(|_| has_lines),
+        text: text.to_owned(),
         state: run.state,
     })
 }

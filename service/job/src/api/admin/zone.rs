@@ -10,7 +10,7 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 use super::require_version;
 use crate::api::{ChangeError, Jobs, SUBMIT_TIMEOUT};
 use crate::schedule::{Schedule, ScheduleError};
-use crate::state::{Command, Import, Scheduler};
+use crate::state::{Command, Import, Job, Scheduler};
 
 impl Jobs {
     /// Returns the value of `job.zone`, or else the zone that is stored in the log.
@@ -25,6 +25,19 @@ impl Jobs {
 pub(super) fn fill_in_zone(jobs: &Jobs, schedule: &mut Schedule) {
     if schedule.is_cron_without_zone() {
         schedule.zone = jobs.cluster_zone();
+    }
+}
+
+/// Returns the zone of a cron schedule that is saved without one. `stored` is the job that it
+/// replaces, which does not move if the cluster's zone has changed since.
+pub(super) async fn default_zone(jobs: &Jobs, stored: Option<&Job>) -> Option<String> {
+    // The zone may just have been set through another node.
+    jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    let cluster_zone = jobs.cluster_zone()?;
+
+    match stored.map(Job::schedule).filter(|it| it.cron.is_some()) {
+        Some(schedule) => schedule.zone.clone(),
+        None => Some(cluster_zone),
     }
 }
 
