@@ -205,10 +205,13 @@ export const findingRemedies = defineMessages({
   ],
   no_consumer: ["Start a consumer. If the group no longer needs the topic, unsubscribe it.", "请启动消费者。如果该组不再需要此主题，请取消订阅。"],
   unread_queues: [
-    "A queue's last reader stops when its buffer is full: check its listener for a call that hangs. If there is no reader, check the members' subscriptions and allocation strategies.",
-    "队列的最近拉取者在缓冲区满后会停止拉取，请检查其监听器中是否有卡住的调用。如果没有拉取者，请检查各成员的订阅关系和队列分配策略。",
+    "A queue's last reader stops when its buffer is full: check its listener for a call that hangs or is slow. If there is no reader, check the members' subscriptions and allocation strategies.",
+    "队列的最近拉取者在缓冲区满后会停止拉取，请检查其监听器中是否有卡住或很慢的调用。如果没有拉取者，请检查各成员的订阅关系和队列分配策略。",
   ],
-  blocked_queue: ["Fix the listener or limit its retries. To give up the message, skip it.", "请修复监听器或限制其重试次数。如果要放弃这条消息，请跳过它。"],
+  blocked_queue: [
+    "Fix the listener or limit its retries. If it receives batches, a later message of the batch may be the cause. To give up this message, skip it.",
+    "请修复监听器或限制其重试次数。如果监听器批量消费，原因也可能是同一批中靠后的消息。如果要放弃这条消息，请跳过它。",
+  ],
   unused_subscription: [
     "If the group no longer needs the topic, unsubscribe it. Its offsets keep messages on the disk unless mq.release_unused_subscriptions is set.",
     "如果该组不再需要此主题，请取消订阅。除非设置了 mq.release_unused_subscriptions，否则其消费位点会使消息一直保留在磁盘上。",

@@ -218,7 +218,8 @@ impl MessageLog {
             position,
             stored_ms,
             due_ms,
-            arrived_ms: arrived_ms.flatten(),
+            // The recorded time of an arrival is rounded up.
+            arrived_ms: arrived_ms.flatten().map(|ms| ms.min(self.now_ms())),
             copy: copied,
             reconsume_times,
             sys_flag: flags,

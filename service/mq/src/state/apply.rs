@@ -99,7 +99,7 @@ impl Broker {
                 self.pop_messages(&pop, Some(&selections), now_ms, output)
             }
             Command::Release(release) => self.release_pop(&release, now, output),
-            Command::Ack(receipts) => self.acknowledge_all(&receipts, output),
+            Command::Ack(receipts) => self.acknowledge_all(&receipts, now.timeout_ms, output),
             Command::Hide { receipt, ms } => {
                 self.change_invisibility(receipt, now.after(ms), output)
             }

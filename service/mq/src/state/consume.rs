@@ -195,6 +195,11 @@ impl Broker {
         }
         if has_version_7 {
             group.record_use(&pop.topic, now.timeout_ms);
+            let is_ordered = group.config.is_ordered || pop.is_ordered;
+            let deliveries = popped.deliveries.iter();
+            for delivery in deliveries.filter(|it| is_ordered && it.attempt == 1 && !it.is_retry) {
+                group.progress_mut(&pop.topic, delivery.queue).advanced_ms = now.timeout_ms;
+            }
         }
 
         self.head.receipts = popped.receipts;
@@ -264,6 +269,7 @@ impl Broker {
     pub(super) fn acknowledge_all(
         &mut self,
         receipts: &[Receipt],
+        timeout_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
         let may_repeat = self.has_version_4();
@@ -278,6 +284,7 @@ impl Broker {
                 .get(&receipt.group)
                 .is_some_and(|group| group.is_ordered_in(&receipt.topic, receipt.queue))
             {
+                self.record_advance(receipt, timeout_ms);
                 // In an ordered group, the acknowledgement unblocks the next message.
                 output.event(Event::Arrived(receipt.topic.clone(), receipt.queue));
             } else if receipt.topic.starts_with("%RETRY%") {
@@ -286,6 +293,17 @@ impl Broker {
         }
 
         CommandResult::Each(outcomes)
+    }
+
+    fn record_advance(&mut self, receipt: &Receipt, timeout_ms: u64) {
+        let key = (receipt.topic.clone(), receipt.queue);
+        if self.has_version_7()
+            && let Some(group) = self.groups.get_mut(&receipt.group)
+            && let Some(progress) = Arc::make_mut(group).progress.get_mut(&key)
+            && progress.offset > Some(receipt.offset)
+        {
+            progress.advanced_ms = timeout_ms;
+        }
     }
 
     fn acknowledge_one(&mut self, receipt: &Receipt, may_repeat: bool) -> Result<(), Rejection> {

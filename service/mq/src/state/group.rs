@@ -94,7 +94,8 @@ pub struct ConsumerProgress {
     /// queue.
     #[serde(default)]
     pub claimed_until_ms: u64,
-    /// Time at which a commit or a reset has last changed the offset.
+    /// Time at which a commit or a reset has last changed the offset. In an ordered queue, the first
+    /// delivery of a popped message and its acknowledgement also count.
     #[serde(default, skip_serializing_if = "is_default")]
     pub advanced_ms: u64,
     /// Messages that the consumer's filter has passed over. Lite pull consumers do not commit them.

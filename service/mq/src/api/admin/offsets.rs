@@ -23,15 +23,13 @@ pub(super) async fn delete_subscription(messages: MessageLog, call: ApiRequest) 
     }
 
     let report = messages.collect_consumers(Some(group.clone())).await;
-    let mut consumers = report.groups.values().flat_map(|it| &it.consumers);
-    if let Some(consumer) =
-        consumers.find(|it| !it.is_broadcasting && it.subscriptions.contains_key(&*topic))
-    {
-        let reason = format!(
-            "the consumer {} still subscribes to topic {topic}; stop it first",
-            consumer.id
-        );
+    if let Some(id) = report.groups.values().find_map(|it| it.reader_of(&topic)) {
+        let reason = format!("the consumer {id} still reads topic {topic}; stop it first");
         return Err(ApiError::new(ErrorCode::Conflict, reason));
+    }
+    if report.is_partial {
+        let reason = "a node has not reported its consumers, so one of them may read the topic";
+        return Err(ApiError::unavailable(reason));
     }
 
     let mut result = Err(ApiError::not_found(format!(

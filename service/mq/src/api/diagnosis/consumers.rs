@@ -1,13 +1,14 @@
 //! Collects a group's connections and pulls from all nodes. Each node knows only its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use diwan_core_cold::ColdCollect as _;
 use diwan_storage_service_host::CallError;
 use serde::{Deserialize, Serialize};
 
+use super::queues::STALL_MS;
 use crate::api::MessageLog;
+use crate::api::filter::{MessageFilter, SQL92};
 use crate::api::grpc::Subscriptions;
 use crate::state::Name;
 
@@ -29,6 +30,8 @@ pub(in crate::api) struct Consumer {
     pub(in crate::api) is_broadcasting: bool,
     /// The filter expression for each topic.
     pub(in crate::api) subscriptions: BTreeMap<String, String>,
+    /// The topics whose expression is SQL92.
+    pub(super) sql_topics: BTreeSet<String>,
     /// The time since the first heartbeat. It is not recorded for gRPC clients.
     pub(super) connected_ms: Option<u64>,
     pub(super) heartbeat_age_ms: u64,
@@ -55,7 +58,7 @@ pub(in crate::api) struct GroupActivity {
 pub(in crate::api) struct ConsumersReport {
     pub(in crate::api) groups: BTreeMap<Name, GroupActivity>,
     /// Whether a running node has not reported, so that consumers may be missing.
-    pub(super) is_partial: bool,
+    pub(in crate::api) is_partial: bool,
 }
 
 impl GroupActivity {
@@ -66,17 +69,51 @@ impl GroupActivity {
             .min_by_key(|pull| pull.age_ms)
     }
 
+    /// Returns a member that subscribes to a topic, or that has just pulled from it.
+    pub(in crate::api) fn reader_of(&self, topic: &str) -> Option<&str> {
+        let mut clustering = self.consumers.iter().filter(|it| !it.is_broadcasting);
+        let subscriber = clustering.find(|it| it.subscriptions.contains_key(topic));
+        let mut pulls = self
+            .pulls
+            .iter()
+            .filter(|pull| *pull.topic == *topic && pull.age_ms < STALL_MS);
+        subscriber
+            .map(|it| &*it.id)
+            .or_else(|| pulls.find_map(|pull| pull.client.as_deref()))
+    }
+
+    /// Returns the filter of a member that subscribes to a topic.
+    pub(super) fn filter(&self, topic: &str) -> MessageFilter {
+        let filter = self.consumers.iter().find_map(|consumer| {
+            let kind = if consumer.sql_topics.contains(topic) {
+                SQL92
+            } else {
+                ""
+            };
+            MessageFilter::parse(kind, consumer.subscriptions.get(topic)?).ok()
+        });
+        filter.unwrap_or_default()
+    }
+
     /// Returns the member that has last pulled from a queue.
     pub(in crate::api) fn owner(&self, broker: &str, topic: &str, queue: u32) -> Option<String> {
         self.last_pull(broker, topic, queue)?.client.clone()
     }
 }
 
-fn expressions(subscriptions: Subscriptions) -> BTreeMap<String, String> {
-    let subscriptions = subscriptions.into_iter();
-    subscriptions
-        .map(|(topic, it)| (topic, it.expression.clone()))
-        .cold_collect()
+impl Consumer {
+    fn with_subscriptions(subscriptions: Subscriptions) -> Self {
+        let mut consumer = Self::default();
+        for (topic, subscription) in subscriptions {
+            if subscription.kind == SQL92 {
+                consumer.sql_topics.insert(topic.clone());
+            }
+            consumer
+                .subscriptions
+                .insert(topic, subscription.expression.clone());
+        }
+        consumer
+    }
 }
 
 impl MessageLog {
@@ -95,7 +132,9 @@ impl MessageLog {
                     is_broadcasting: member.is_broadcasting(),
                     connected_ms: Some(member.first_heartbeat.elapsed().as_millis() as u64),
                     heartbeat_age_ms: member.last_heartbeat.elapsed().as_millis() as u64,
-                    subscriptions: expressions(member.consumer.unwrap_or_default().subscriptions),
+                    ..Consumer::with_subscriptions(
+                        member.consumer.unwrap_or_default().subscriptions,
+                    )
                 });
             }
 
@@ -105,8 +144,7 @@ impl MessageLog {
                     address: client.peer.to_string(),
                     server: server.clone(),
                     language: "gRPC".to_owned(),
-                    subscriptions: expressions(client.subscriptions),
-                    ..Consumer::default()
+                    ..Consumer::with_subscriptions(client.subscriptions)
                 });
             }
         }

@@ -53,12 +53,13 @@ impl FindingKind {
             Self::UnreadQueues => (
                 "These queues have unconsumed messages, but no consumer has read them for a minute.",
                 "A queue's last reader stops when its buffer is full: check its listener for a call \
-                 that hangs. If there is no reader, check the members' subscriptions and allocation \
+                 that hangs or is slow. If there is no reader, check the members' subscriptions and allocation \
                  strategies.",
             ),
             Self::BlockedQueue => (
                 "An ordered queue waits for one message, whose listener fails or does not return.",
-                "Fix the listener or limit its retries. To give up the message, skip it.",
+                "Fix the listener or limit its retries. If it receives batches, a later message of \
+                 the batch may be the cause. To give up this message, skip it.",
             ),
             Self::UnusedSubscription => (
                 "No consumer has named this topic for mq.unused_subscription_hours.",

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admin::format_offset_id;
 use super::deliver::DeliveredMessage;
+use super::filter::MessageFilter;
 use super::{Lag, MessageLog};
 use crate::state::{Broker, Name};
 pub(super) use consumers::{Consumer, ConsumersReport, ConsumersRequest, GroupActivity};
@@ -26,6 +27,8 @@ use queues::{GroupInLog, STALL_MS, Stall};
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum time for reading the messages that block queues. They may be in a slow object store.
 const READS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of messages that a filter may pass over before the one that blocks a queue.
+const FILTERED_MESSAGES_MAX: usize = 10_000;
 
 /// The number of findings of each group and kind.
 pub(super) type FindingCounts = BTreeMap<(Name, FindingKind), u64>;
@@ -160,20 +163,30 @@ impl MessageLog {
         (!rule.even_unconsumed).then_some(keep_ms)
     }
 
-    async fn read_at_offset(
+    /// Returns the first message from offset `from` on that matches a filter.
+    async fn read_first_match(
         &self,
-        topic: &Name,
-        queue: u32,
-        offset: u64,
+        (topic, queue): (&Name, u32),
+        from: u64,
+        filter: &MessageFilter,
     ) -> Option<DeliveredMessage> {
-        let (offset, record) = self
-            .read_records(topic, queue, offset, 1)
-            .await
-            .ok()?
-            .pop()?;
-        self.read_for_delivery(topic, queue, offset, record.place)
-            .await
-            .ok()?
+        let is_filtered = filter.is_sql() || !filter.tag_list().is_empty();
+        let count = if is_filtered {
+            FILTERED_MESSAGES_MAX
+        } else {
+            1
+        };
+
+        for (offset, record) in self.read_records(topic, queue, from, count).await.ok()? {
+            if filter.may_match(record.tag) {
+                let read = self.read_for_delivery(topic, queue, offset, record.place);
+                let message = read.await.ok()??;
+                if filter.matches(&message.properties) {
+                    return Some(message);
+                }
+            }
+        }
+        None
     }
 }
 
@@ -210,8 +223,14 @@ async fn find_stalled_queues(
                     let owner = owner.map(|id| format!(" ({id})")).unwrap_or_default();
                     unread.push(format!("{broker}/{queue}{owner}"));
                 } else {
-                    let blocked =
-                        describe_blocked(&view.log, (name, &topic, queue), stall, deadline);
+                    let filter = activity.filter(&topic);
+                    let blocked = describe_blocked(
+                        &view.log,
+                        (name, &topic, queue),
+                        &filter,
+                        stall,
+                        deadline,
+                    );
                     findings.extend(blocked.await);
                 }
             }
@@ -232,13 +251,17 @@ async fn find_stalled_queues(
 async fn describe_blocked(
     log: &MessageLog,
     (group, topic, queue): (&Name, &Name, u32),
+    filter: &MessageFilter,
     stall: Stall,
     deadline: Instant,
 ) -> Option<Finding> {
     let (Stall::Retried(offset) | Stall::Uncommitted(offset)) = stall else {
         return None;
     };
-    let read = timeout_at(deadline, log.read_at_offset(topic, queue, offset));
+    let read = timeout_at(
+        deadline,
+        log.read_first_match((topic, queue), offset, filter),
+    );
     let message = read.await.ok().flatten();
 
     let is_old = |message: &DeliveredMessage| message.client_stored_ms() + STALL_MS <= log.now_ms();
@@ -246,6 +269,7 @@ async fn describe_blocked(
         return None;
     }
 
+    let offset = message.as_ref().map_or(offset, |message| message.offset);
     let broker = &log.settings().broker_name;
     let id = message.map(|message| match message.properties.unique_id() {
         "" => format_offset_id(log, message.position),

@@ -13,8 +13,8 @@ pub(super) enum Stall {
     Unread,
     /// The ordered consumer repeats the message at this offset.
     Retried(u64),
-    /// The ordered consumer has not committed for a while. The message at this offset blocks the
-    /// queue, unless it has just arrived.
+    /// The ordered consumer has not committed for a while. Its first message from this offset on
+    /// blocks the queue, unless that has just arrived.
     Uncommitted(u64),
 }
 
@@ -61,7 +61,9 @@ impl GroupInLog<'_> {
         let is_old = |time_ms: u64| time_ms + STALL_MS <= self.now_ms;
         match progress {
             Some(progress) if progress.in_flight_count() > 0 => {
-                let is_retried = progress.attempts(offset) > Some(1);
+                // A gRPC push consumer repeats a message without a request to the broker.
+                let is_retried =
+                    progress.attempts(offset) > Some(1) || is_old(progress.advanced_ms);
                 (is_retried && self.group.is_ordered_in(topic, number))
                     .then_some(Stall::Retried(offset))
             }
@@ -74,7 +76,9 @@ impl GroupInLog<'_> {
             _ => {
                 let pull = self.activity.last_pull(self.broker, topic, number);
                 let is_pulled = pull.is_some_and(|pull| pull.age_ms < STALL_MS);
-                (!is_pulled).then_some(Stall::Unread)
+                // A slow consumer with a full buffer does not pull, but it commits.
+                let has_advanced = progress.is_some_and(|it| !is_old(it.advanced_ms));
+                (!is_pulled && !has_advanced).then_some(Stall::Unread)
             }
         }
     }

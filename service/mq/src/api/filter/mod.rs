@@ -46,7 +46,7 @@ pub(super) struct FilterCounters {
 
 impl MessageFilter {
     /// Parses an expression of the given type. An empty type means tags.
-    fn parse(kind: &str, expression: &str) -> Result<Self, FilterError> {
+    pub(super) fn parse(kind: &str, expression: &str) -> Result<Self, FilterError> {
         match kind {
             "" | TAG => Ok(Self::from_tag_expression(expression)),
             SQL92 => Ok(Self {

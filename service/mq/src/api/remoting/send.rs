@@ -126,13 +126,19 @@ fn send_response(peer: &ClientConnection, sent: &[SendResult], id: &str) -> Hand
     let first = sent
         .first()
         .ok_or_else(|| invalid_parameter("the send request contains no messages"))?;
-    Ok(Reply::ok()
+    let reply = Reply::ok()
         .with_field("msgId", offset_ids(peer, sent))
         .with_field("queueId", first.queue)
         .with_field("queueOffset", first.offset())
-        .with_field("transactionId", id)
         .with_field(key::REGION, REGION)
-        .with_field(key::TRACE_ON, "true"))
+        .with_field(key::TRACE_ON, "true");
+
+    // The batches of RocketMQ 4 have no ID.
+    Ok(if id.is_empty() {
+        reply
+    } else {
+        reply.with_field("transactionId", id)
+    })
 }
 
 /// Returns the dead-letter topic if a message sent to a retry topic has exhausted its retries.
