@@ -153,6 +153,29 @@ fn missing_and_corrupt_files_are_replaced_by_a_verified_backup() {
 }
 
 #[test]
+fn a_copied_backup_and_a_linked_directory_hide_no_upload() {
+    let scratch = tempfile::tempdir().unwrap();
+    let root = scratch.path();
+    let destination = root.join("backups");
+    let mut node = uploading_node("config", destination.display())
+        .start_on_host(&root.join("data"), &free_host());
+    let directory = wait_for_verified_directory(&node);
+    publish_and_upload(&node, "after the backup");
+    node.kill();
+
+    let names = file_names(&directory);
+    let backup = names.iter().find(|name| name.ends_with(".diwan")).unwrap();
+    fs::copy(directory.join(backup), destination.join(backup)).unwrap();
+    fs::rename(directory.join("logs"), root.join("moved")).unwrap();
+    std::os::unix::fs::symlink(root.join("moved"), directory.join("logs")).unwrap();
+
+    assert_eq!(
+        restored_content(root, &until_latest(&destination)),
+        "after the backup"
+    );
+}
+
+#[test]
 fn a_failed_restore_keeps_its_downloads_from_a_store_without_checksums() {
     let scratch = tempfile::tempdir().unwrap();
     let root = scratch.path();

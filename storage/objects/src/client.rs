@@ -20,7 +20,7 @@ pub(crate) fn configure_client(
     location: &Location,
     transport: HttpTransport,
 ) -> io::Result<AmazonS3Builder> {
-    let mut builder = AmazonS3Builder::from_env()
+    let mut builder = builder_from_environment()
         .with_bucket_name(&location.bucket)
         .with_http_connector(transport)
         .with_allow_http(true)
@@ -70,6 +70,19 @@ pub(crate) fn configure_client(
     Ok(builder
         .with_region(region)
         .with_virtual_hosted_style_request(is_virtual_hosted))
+}
+
+/// Reads the variables `AWS_*`. A Kubernetes Secret often ends with a line break, and Compose passes
+/// a variable that is not set as an empty one.
+fn builder_from_environment() -> AmazonS3Builder {
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.to_str().filter(|name| name.starts_with("AWS_"))?;
+        let value = Some(value.to_str()?.trim()).filter(|value| !value.is_empty())?;
+        Some((name.to_ascii_lowercase().parse().ok()?, value.to_owned()))
+    });
+    variables.fold(AmazonS3Builder::new(), |builder, (key, value)| {
+        builder.with_config(key, value)
+    })
 }
 
 /// Returns the URL of a bucket with virtual addressing. `endpoint` may already name that bucket.

@@ -318,14 +318,17 @@ fn complete_request(
     mut request: Builder,
     body: Bytes,
 ) -> Result<Request<Bytes>, Error> {
-    if request
-        .headers_ref()
-        .is_some_and(|headers| !headers.contains_key(HOST))
-    {
-        request = request.header(HOST, origin.address());
+    let lacks = |request: &Builder, name| {
+        let headers = request.headers_ref();
+        headers.is_some_and(|headers| !headers.contains_key(name))
+    };
+
+    if lacks(&request, HOST) {
+        request = request.header(HOST, origin.host_header());
     }
     // Hyper leaves out the length of an empty body, but some servers require it for a POST.
-    if body.is_empty() && request.method_ref() == Some(&Method::POST) {
+    let is_post = request.method_ref() == Some(&Method::POST);
+    if is_post && body.is_empty() && lacks(&request, CONTENT_LENGTH) {
         request = request.header(CONTENT_LENGTH, 0);
     }
     Ok(request.body(body)?)

@@ -62,6 +62,15 @@ impl Origin {
         &self.address
     }
 
+    /// Returns the value of the header `Host`. It omits the scheme's default port, as the signature
+    /// of a request to S3 does.
+    pub(super) fn host_header(&self) -> &str {
+        let default_port = if self.is_tls { ":443" } else { ":80" };
+        self.address
+            .strip_suffix(default_port)
+            .unwrap_or(&self.address)
+    }
+
     /// Returns the name that the server's certificate must contain.
     pub fn server_name(&self) -> &str {
         let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
@@ -85,6 +94,14 @@ mod tests {
             let address = address.into();
             let expected = (Origin { is_tls, address }, path.into());
             assert_eq!(Origin::parse(url).unwrap(), expected);
+        }
+
+        for (url, host) in [
+            ("https://h:443", "h"),
+            ("http://h", "h"),
+            ("https://h:80", "h:80"),
+        ] {
+            assert_eq!(Origin::parse(url).unwrap().0.host_header(), host);
         }
 
         let (origin, _) = Origin::parse("https://[::1]:1/").unwrap();

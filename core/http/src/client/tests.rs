@@ -105,6 +105,11 @@ fn the_blocking_call_works_inside_and_outside_of_a_runtime() {
     let host = origin.address();
     let head = format!("POST /a?b HTTP/1.1\r\nHost: {host}\r\nContent-Length: 0\r\n\r\n");
     assert_eq!(heads.recv().unwrap().1, head);
+
+    let with_length = Request::post("/a?b").header(CONTENT_LENGTH, 0);
+    send_blocking(&origin, with_length, Bytes::new(), LIMITS).unwrap();
+    assert_eq!(heads.recv().unwrap().1.matches("Content-Length").count(), 1);
+
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     assert_eq!(runtime.unwrap().block_on(async { post() }).body(), "ok");
 }

@@ -12,7 +12,7 @@ use diwan_storage_backup::{
 use diwan_storage_objects::{BucketOptions, Location, LocationError};
 use jiff::Timestamp;
 
-use super::name::{BackupName, UploadName, parse_directory_name};
+use super::name::{BackupName, UploadName, is_cluster_directory, parse_directory_name};
 use super::retention::complete_backups;
 use super::settings::Destination;
 use super::store::{self, Store};
@@ -163,14 +163,20 @@ impl BackupDirectory {
         })
     }
 
-    /// Returns this directory if it has backups, or else its subdirectories that have some, from
+    /// Returns this directory if it is a cluster's, or else its subdirectories that have backups, from
     /// the least to the most recently written.
     pub(super) fn find_clusters(self) -> Result<Vec<(Self, Contents)>, DirectoryError> {
         let files = match self.store.list() {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => Vec::new(),
             files => files?,
         };
-        if !complete_backups(&files).is_empty() {
+        // A backup next to the clusters' directories is an operator's copy, which lacks the uploads.
+        let is_in_cluster_directory = |file: &String| {
+            file.split_once('/').is_some_and(|(directory, name)| {
+                is_cluster_directory(directory) && BackupName::from_file(name).is_some()
+            })
+        };
+        if !complete_backups(&files).is_empty() && !files.iter().any(is_in_cluster_directory) {
             return Ok(vec![(self, Contents::from_files(&files))]);
         }
 

@@ -162,6 +162,12 @@ pub(super) fn parse_directory_name(directory: &str) -> (&str, u64) {
     (cluster_id, epoch.unwrap_or(0))
 }
 
+/// Returns whether a node could have given this name to its cluster's directory.
+pub(super) fn is_cluster_directory(name: &str) -> bool {
+    let (cluster_id, _) = parse_directory_name(name);
+    cluster_id.len() == 16 && cluster_id.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

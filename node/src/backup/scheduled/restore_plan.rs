@@ -46,8 +46,14 @@ impl RestorePlan {
             None => parse_location(path)?,
         };
 
-        let (directory, mut contents) =
-            BackupDirectory::at(location, access)?.find_only_cluster()?;
+        let directory = BackupDirectory::at(location, access)?;
+        let (directory, mut contents) = match chosen_backup {
+            Some(_) => {
+                let contents = Contents::from_files(&directory.store.list()?);
+                (directory, contents)
+            }
+            None => directory.find_only_cluster()?,
+        };
         let warning = match (chosen_backup, until) {
             (None, Until::Latest) => directory.check_later_histories(&contents)?,
             _ => None,

@@ -5,9 +5,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use diwan_storage_runtime::OF_FILE_SYSTEM;
+use diwan_storage_backup::SHARED_DIRECTORY;
 
-use super::super::name::draft_of;
+use super::super::name::{UPLOAD_DIRECTORY, draft_of, is_cluster_directory};
 use super::{Draft, Store, ignore_not_found};
 
 /// A draft is synced after this many bytes. One large sync at its end would delay the write-ahead
@@ -64,13 +64,25 @@ fn list_files(
         let entry = entry.map_err(with_path(directory))?;
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
 
-        if levels_left == 0 || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+        // A subdirectory may be a symbolic link to another disk.
+        if levels_left == 0 || !entry.path().is_dir() {
             files.push(name);
-        } else if entry.file_name() != OF_FILE_SYSTEM {
-            list_files(&entry.path(), &format!("{name}/"), levels_left - 1, files)?;
+            continue;
+        }
+
+        match list_files(&entry.path(), &format!("{name}/"), levels_left - 1, files) {
+            Err(error)
+                if error.kind() == io::ErrorKind::PermissionDenied
+                    && is_foreign(&entry.file_name().to_string_lossy()) => {}
+            result => result?,
         }
     }
     Ok(())
+}
+
+/// Returns whether a subdirectory belongs to the file system or to another application.
+fn is_foreign(name: &str) -> bool {
+    ![UPLOAD_DIRECTORY, SHARED_DIRECTORY].contains(&name) && !is_cluster_directory(name)
 }
 
 impl Store for DirectoryStore {
