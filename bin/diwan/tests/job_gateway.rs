@@ -54,3 +54,35 @@ fn a_run_with_xxl_rules_is_retried_unless_the_executor_behind_the_gateway_has_it
         });
     }
 }
+
+#[test]
+fn a_run_without_a_response_fails_once_its_executor_is_idle_and_has_no_log_of_it() {
+    let root = tempfile::tempdir().unwrap();
+    let server = SchedulerNode::start_upgraded(root.path(), "");
+    let cases = [("absent", "", "FAILED"), ("started", "begun", "UNKNOWN")];
+
+    for (name, log, _) in cases {
+        let address = serve_requests(move |head, _| {
+            let idle = json!({ "code": 200, "content": { "logContent": log } });
+            let is_run = head.starts_with("POST /run ");
+            (
+                200,
+                if is_run {
+                    "<html>".to_owned()
+                } else {
+                    idle.to_string()
+                },
+            )
+        });
+        server.put_group(name, &[&address]);
+        let job = json!({ "app": name, "handler": "h", "xxl_rules": true });
+        server
+            .node
+            .wait_for_ok(&format!("PUT /job/v1/jobs/{name}"), &job.to_string());
+        server.job_cli_ok(&["trigger", name]);
+    }
+
+    for (name, _, expected) in cases {
+        server.wait_for_runs(name, |runs| runs.iter().any(|run| run["state"] == expected));
+    }
+}

@@ -66,8 +66,8 @@ async fn authorize_request(
     next: Next,
 ) -> Response {
     let method = request.method();
-    let needed_access = declared_access(method.as_str(), request.uri().path());
-    let needed_access = needed_access.unwrap_or(Role::for_method(method).into());
+    let declared = declared_access(method.as_str(), request.uri().path());
+    let needed_access = declared.unwrap_or(Role::for_method(method).into());
 
     if let Some(holder) = access.token_holder(request.headers()) {
         let Some(principal) = access.token_principal(&holder) else {

@@ -62,12 +62,16 @@ enum OfferResult {
     Rejected(Outcome),
     /// A gateway has responded with this error. The executor behind it may have the run.
     GatewayError(String),
+    /// There was no valid response in time, so the executor may have the run.
+    Unconfirmed,
 }
 
 /// The result of offering a run to all executors.
 enum SearchResult {
     /// The command that records the outcome.
     Settled(Command),
+    /// The run was sent to this executor, which has not confirmed it.
+    Unconfirmed(String),
     /// A gateway has failed a run that follows XXL-JOB's rules.
     GatewayError { executor: String, error: String },
 }
@@ -81,6 +85,7 @@ impl OfferResult {
             Self::Busy(_) => "busy",
             Self::Rejected(_) => "rejected",
             Self::GatewayError(_) => "gateway error",
+            Self::Unconfirmed => "unconfirmed",
         }
     }
 }
@@ -91,7 +96,7 @@ impl RunDispatcher {
     pub(super) async fn dispatch_when_due(&self, trigger: Box<RunDispatch>, guard: DispatchGuard) {
         if trigger.run.state != RunState::Decided {
             // The receiver is dropped when the node shuts down.
-            let _ = self.watched.send(SentRun::new(&trigger, guard));
+            let _ = self.watched.send(SentRun::new(&trigger, guard, false));
             return;
         }
 
@@ -144,15 +149,17 @@ impl RunDispatcher {
             }))
         ));
 
+        let is_unconfirmed = matches!(search_result, Some(SearchResult::Unconfirmed(_)));
         let outcome = match search_result {
             None => None,
+            Some(SearchResult::Unconfirmed(executor)) => Some(Command::Sent { run, executor }),
             Some(SearchResult::Settled(outcome)) => Some(outcome),
             Some(SearchResult::GatewayError { executor, error }) => {
                 Some(Box::pin(self.settle_gateway_error(&trigger, executor, error)).await)
             }
         };
 
-        let watch = SentRun::new(&trigger, guard);
+        let watch = SentRun::new(&trigger, guard, is_unconfirmed);
         match outcome {
             // The log already names this executor, so a request to kill the run reaches it even
             // before the acceptance is recorded. That record can therefore wait for a batch.
@@ -339,7 +346,10 @@ impl RunDispatcher {
                             error,
                         });
                     }
-                    OfferResult::Accepted | OfferResult::GatewayError(_) => {
+                    OfferResult::GatewayError(_) | OfferResult::Unconfirmed => {
+                        return Some(SearchResult::Unconfirmed(address));
+                    }
+                    OfferResult::Accepted => {
                         return Some(Settled(Command::Sent {
                             run,
                             executor: address,
@@ -535,7 +545,7 @@ async fn offer_run(
         Err(CallError::NoAnswer(error)) => {
             let run = trigger.run.id;
             tracing::warn!(run, %error, "no valid response from the executor: it may or may not have started the run");
-            OfferResult::Accepted
+            OfferResult::Unconfirmed
         }
     }
 }

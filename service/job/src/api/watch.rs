@@ -24,17 +24,20 @@ pub(super) struct SentRun {
     job: i32,
     /// The wall time at which the log recorded that an executor has accepted the run.
     accepted_ms: u64,
+    /// Whether the request for the run got no response from the executor.
+    is_unconfirmed: bool,
     schedule: PollSchedule,
     /// Guard that prevents this node from dispatching the run again.
     _guard: DispatchGuard,
 }
 
 impl SentRun {
-    pub(super) fn new(trigger: &RunDispatch, guard: DispatchGuard) -> Self {
+    pub(super) fn new(trigger: &RunDispatch, guard: DispatchGuard, is_unconfirmed: bool) -> Self {
         Self {
             run: trigger.run.id,
             job: trigger.run.job,
             accepted_ms: u64::MAX,
+            is_unconfirmed,
             schedule: PollSchedule::new(trigger.is_repeated),
             _guard: guard,
         }
@@ -108,10 +111,14 @@ async fn poll_executor(
     caller: ExecutorClient,
     mut sent: SentRun,
 ) -> Option<SentRun> {
-    let (app, address) = {
+    let (app, address, due_ms) = {
         let scheduler = host.state().lock();
         let run = scheduler.run(sent.run)?;
-        (scheduler.app_of(run).to_owned(), run.executor.clone()?)
+        (
+            scheduler.app_of(run).to_owned(),
+            run.executor.clone()?,
+            run.due_ms,
+        )
     };
 
     let executor = caller.executor(&app, &address);
@@ -126,13 +133,38 @@ async fn poll_executor(
     };
 
     let run = sent.run;
-    let outcome = Outcome {
-        code: 500,
-        message: message.to_owned(),
-    };
+    let has_not_arrived = sent.is_unconfirmed
+        && !matches!(found, PollOutcome::NoResponse)
+        && !executor.has_started_run(run, due_ms).await;
+    let failure = has_not_arrived.then(|| fail_undelivered_run(&host.state().lock(), run));
+
+    let outcome = Outcome::new(500, message.to_owned());
+    let command = failure.flatten().unwrap_or(Command::Lost { run, outcome });
     // The command is rejected if the run has ended in the meantime.
-    let _ = submit_until_applied(&host, Command::Lost { run, outcome }).await;
+    let _ = submit_until_applied(&host, command).await;
     None
+}
+
+/// Returns the command that fails a run which never reached its executor, if the run follows
+/// XXL-JOB's rules. A gateway's error arrives after the timeout if its upstream is gone.
+fn fail_undelivered_run(scheduler: &Scheduler, id: u64) -> Option<Command> {
+    let run = scheduler
+        .run(id)
+        .filter(|run| scheduler.fails_on_gateway_error(run))?;
+    let appname = scheduler.groups().appname(scheduler.app_of(run));
+    let outcome = Outcome::new(
+        500,
+        "the request timed out, and the executor does not have the run".to_owned(),
+    );
+
+    Some(match scheduler.app_tokens().get(appname) {
+        Some(_) => Command::AppResult {
+            app: appname.to_owned(),
+            run: id,
+            outcome,
+        },
+        None => Command::Result { run: id, outcome },
+    })
 }
 
 /// Returns whether a busy executor has moved on to a later run of the job. It executes runs one at

@@ -88,9 +88,11 @@ async fn authenticate_and_execute(
     head: Parts,
     body: &[u8],
 ) -> Result<Value, ApiError> {
-    let caller = authenticate(web, &head)?;
-    // An application uses the job that it has just created, possibly through another node.
+    authenticate(web, &head)?;
+    // Another node may just have created the job, or revoked the token.
     web.jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
+    let caller = authenticate(web, &head)?;
+
     let call = WebCall {
         form: Form::from_json(body, &FIELDS)?,
         zone: web.zone(),
