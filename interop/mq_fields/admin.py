@@ -39,7 +39,8 @@ def topic_settings(run: Run) -> None:
     send(run, run.message())
 
     run.observe("deletion", run.admin, "deleteTopicInBroker", [run.master()], run.topic)
-    run.observe("deletion of the route", run.admin, "deleteTopicInNameServer", [run.system.name_server], run.topic, *([None] if run.is_client_4 else []))
+    cluster = [None] if run.is_client_4 else []
+    run.observe("deletion of the route", run.admin, "deleteTopicInNameServer", [run.system.name_server], run.topic, *cluster)
     run.observe("route after the deletion", run.admin, "examineTopicRouteInfo", run.topic)
 
 

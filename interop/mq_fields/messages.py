@@ -45,7 +45,7 @@ def batch(run: Run) -> None:
 
 def compressed(run: Run) -> None:
     run.put_topic()
-    settings = {"compressType": run.choose("algorithm", ["ZLIB", "LZ4", "ZSTD"])} if run.client == "5.5.0" else {}
+    settings: dict[str, Any] = {"compressType": run.choose("algorithm", ["ZLIB", "LZ4", "ZSTD"])} if run.client == "5.5.0" else {}
     producer = run.start_producer("compressing", **settings)
     consumer = Consumer(run, handle=lambda label, attempt, _: label == "m1" or attempt > 1)
 

@@ -114,7 +114,12 @@ def lite_pull(run: Run) -> None:
 
     def receive(count: int) -> list[object]:
         messages: list[object] = []
-        poll(lambda: messages.extend(consumer.call("poll", 500)) or len(messages) >= count, timeout_s=DELIVERY_TIMEOUT_S)
+
+        def has_all() -> bool:
+            messages.extend(consumer.call("poll", 500))
+            return len(messages) >= count
+
+        poll(has_all, timeout_s=DELIVERY_TIMEOUT_S)
         return messages
 
     run.record("polled", receive(2))

@@ -53,7 +53,7 @@ fn added_log_uses_the_definitions_of_the_first() {
     assert_eq!(queue_count(&queue, "orders"), 4);
 
     address.set_port(address.port() + 1);
-    let mut second_log = Client(wait_for_listener(&address.to_string()));
+    let mut second_log = Client(wait_for_listener(address.to_string()));
     second_log.0.set_read_timeout(Some(wait_timeout())).unwrap();
     let (pulled, _) = second_log.call(code::PULL_MESSAGE, &pull_fields("0", "0"), b"");
     assert_eq!(pulled.code, response::NO_PERMISSION, "{:?}", pulled.remark);

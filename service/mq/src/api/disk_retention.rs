@@ -201,8 +201,8 @@ impl MessageLog {
         if unread > 0 {
             tracing::warn!(
                 unread,
-                "retention deleted messages that no consumer group subscribes to; set \
-                     mq.keep_unread to keep them"
+                "retention deleted messages that no consumer group subscribes to, or only with a \
+                 released subscription; set mq.keep_unread to keep them"
             );
         }
     }

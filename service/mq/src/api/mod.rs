@@ -337,6 +337,7 @@ impl MessageLog {
         diwan_core_cold::spawn(messages.clone().run_garbage_collection());
         diwan_core_cold::spawn(messages.clone().run_tier_reviews());
         diwan_core_cold::spawn(messages.clone().track_subscriptions());
+        diwan_core_cold::spawn(messages.clone().detect_pauses());
         diwan_core_cold::spawn(remoting::run_reset_notifications(
             messages.clone(),
             reset_groups,

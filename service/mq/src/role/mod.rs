@@ -325,13 +325,12 @@ fn listen_address_of_log(first: SocketAddr, log: u16) -> SocketAddr {
 }
 
 /// Returns the advertised address of log number `log`. The logs use consecutive ports, starting at
-/// `first`.
-fn advertised_address_of_log(first: String, log: u16) -> String {
+/// `first`, or at `listen_port` if that is only a host.
+fn advertised_address_of_log(first: &str, listen_port: u16, log: u16) -> String {
     let parts = first.rsplit_once(':');
-    match parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?))) {
-        Some((host, port)) => format!("{host}:{}", port.saturating_add(log)),
-        None => first,
-    }
+    let with_port = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = with_port.unwrap_or((first, listen_port));
+    format!("{host}:{}", port.saturating_add(log))
 }
 
 impl QueueRole {
@@ -353,8 +352,8 @@ impl QueueRole {
             .await
             .ok_or_else(log_not_found)?;
 
-        let advertise = |first| match &table.advertise {
-            Some(advertise) => advertised_address_of_log(advertise.clone(), number),
+        let advertise = |first: SocketAddr| match &table.advertise {
+            Some(advertise) => advertised_address_of_log(advertise, first.port(), number),
             None => node.advertised("mq", listen_address_of_log(first, number), None),
         };
         let members = node.watch_voters(group).await;

@@ -41,8 +41,8 @@ impl Backlog<'_> {
             let late_bytes: u64 = run.late.iter().map(|(_, bytes)| bytes).sum();
             (run.bytes + late_bytes) * (run.end - run.start.max(first)) / (run.end - run.start)
         });
-        let unsealed = self.queue.unsealed_from(first);
-        let unsealed = unsealed.map(|(_, record)| u64::from(record.bytes));
+        let records = self.queue.unsealed_from(first);
+        let unsealed = records.map(|(_, record)| u64::from(record.bytes));
         sealed.chain(unsealed).sum()
     }
 

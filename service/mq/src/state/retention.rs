@@ -72,8 +72,8 @@ impl Broker {
     ) -> CommandResult {
         let default_cutoff = self.cutoff_for(now_ms, rule.keep_ms);
         let keep_ms_max = batch.as_ref().and_then(|batch| batch.keep_ms_max);
-        let unused = batch.as_ref().and_then(|batch| batch.unused);
-        let unused = unused.map(|rule| (rule, self.timeout_ms(now_ms)));
+        let unused_rule = batch.as_ref().and_then(|batch| batch.unused);
+        let unused = unused_rule.map(|rule| (rule, self.timeout_ms(now_ms)));
         let mut budget = batch.as_ref().map_or(u64::MAX, |_| BATCH_VISITS);
 
         self.forget_old_times(now_ms, rule, batch.as_ref());

@@ -220,8 +220,8 @@ async fn find_stalled_queues(
             for (queue, stall) in group.stalled_queues(&topic) {
                 if stall == Stall::Unread {
                     let owner = activity.owner(broker, &topic, queue);
-                    let owner = owner.map(|id| format!(" ({id})")).unwrap_or_default();
-                    unread.push(format!("{broker}/{queue}{owner}"));
+                    let suffix = owner.map(|id| format!(" ({id})")).unwrap_or_default();
+                    unread.push(format!("{broker}/{queue}{suffix}"));
                 } else {
                     let filter = activity.filter(&topic);
                     let blocked = describe_blocked(

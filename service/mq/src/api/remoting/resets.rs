@@ -35,7 +35,8 @@ pub(super) async fn record_pull(
 ) -> Result<(), ChangeError> {
     let messages = &peer.messages;
     let confirmed = messages.pulls().record_pull(key, offset);
-    let Some(reset) = confirmed.filter(|reset| Some(*reset) == pending_reset(messages, key)) else {
+    let is_pending = |reset: &u64| Some(*reset) == pending_reset(messages, key);
+    let Some(reset) = confirmed.filter(|it| is_pending(it) && !messages.may_be_outdated()) else {
         return Ok(());
     };
 

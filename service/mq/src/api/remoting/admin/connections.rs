@@ -65,8 +65,8 @@ impl<'a> SubscriptionData<'a> {
 
 /// Returns the consumers of a group on both protocols.
 fn consumers_of_group(messages: &MessageLog, group: &str) -> Vec<(Connection, ConsumerSettings)> {
-    let remoting = messages.clients().consumer_connections(group).into_iter();
-    let remoting = remoting.filter_map(|(id, member)| {
+    let connections = messages.clients().consumer_connections(group).into_iter();
+    let remoting = connections.filter_map(|(id, member)| {
         Some((Connection::from_member((&id, &member)), member.consumer?))
     });
 
