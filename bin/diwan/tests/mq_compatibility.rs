@@ -357,6 +357,11 @@ fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
             );
             let received = receive_over_grpc(&mut client, &request).await.remove(0);
             let system = received.system_properties.unwrap();
+            // The clients compare a CRC-32 in different formats.
+            assert_eq!(
+                system.body_digest.as_ref().unwrap().r#type(),
+                proto::DigestType::Md5
+            );
             assert_eq!(received.topic, resource("orders"));
             assert_eq!(system.delivery_timestamp, due);
 

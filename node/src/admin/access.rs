@@ -101,6 +101,7 @@ mod tests {
             (&all_methods[..], "/config/v1/grants"),
             (&all_methods[..], "/config/v1/message-keys"),
             (&all_methods[..], "/config/v1/users"),
+            (&all_methods[..], "/job/v1/tokens"),
             (&all_methods[..], "/log-level"),
             (&all_methods[..], "/settings"),
             (&changes[..], "/clock/"),
@@ -128,7 +129,7 @@ mod tests {
             ("GET /whoami", Access::Viewer),
             ("POST /unknown", Access::Operator),
             ("POST /logout", Access::Operator),
-            ("PATCH /job/v1/jobs", Access::Operator),
+            ("PATCH /saga/v1/machines", Access::Operator),
         ] {
             assert_eq!(access(request), expected, "{request}");
         }

@@ -141,6 +141,26 @@ fn skipped_messages_expire_only_if_no_unconsumed_one_precedes_them() {
 }
 
 #[test]
+fn skipped_ranges_are_joined_until_the_consumer_commits_another_offset() {
+    for (committed, kept_count) in [(1, 0), (2, 1)] {
+        let mut log = log_with_backlog();
+        log.advance_time(10 * HOUR_MS);
+        for offsets in [1..2, 2..3] {
+            log.apply(Command::Skipped {
+                group: "g".into(),
+                topic: "t".into(),
+                queue: 0,
+                offsets,
+            });
+        }
+
+        commit_offset(&mut log, "g", 0, committed);
+
+        assert_eq!(expire(&mut log, None).len(), kept_count, "{committed}");
+    }
+}
+
+#[test]
 fn commits_from_before_a_reset_cannot_undo_it() {
     let mut log = log_with_backlog();
     let commit = |log: &mut TestLog, offset| {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use diwan_core_auth::constant_time_eq;
 use serde::{Deserialize, Serialize};
 
-use super::executors::stable_hash;
+use super::executors::{Presence, stable_hash};
 use super::{CommandResult, Executor, Rejection, Scheduler};
 
 const TOKENS_MAX: usize = 10_000;
@@ -176,7 +176,12 @@ impl Scheduler {
         let tokens = &self.head.tokens;
         let appname = self.head.groups.appname(app);
         let Some(own) = tokens.get(appname) else {
-            let may_have_had_own = app.is_empty() && !tokens.is_empty();
+            let has_shown_shared = |(executor, presence): (&Executor, &Presence)| {
+                executor.address == address && presence.token.is_none() && !presence.has_left
+            };
+            let may_have_had_own = app.is_empty()
+                && !tokens.is_empty()
+                && !self.executors.iter().any(has_shown_shared);
             return if may_have_had_own {
                 ExecutorToken::None
             } else {

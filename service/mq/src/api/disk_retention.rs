@@ -119,8 +119,7 @@ impl MessageLog {
                 && let Some(policy) = self.retention_policy()
             {
                 last_expiry = Some(Instant::now());
-                let unused = policy.unused_rule(false);
-                self.expire_consumed(policy.rule, unused, KEEP_MS_MIN).await;
+                self.expire_consumed(policy, KEEP_MS_MIN).await;
             }
         }
     }
@@ -174,7 +173,7 @@ impl MessageLog {
                         keep_s = shortened_keep_ms / 1_000,
                         "disk usage is above the threshold: deleting consumed messages early"
                     );
-                    self.expire_consumed(rule, unused, shortened_keep_ms).await;
+                    self.expire_consumed(policy, shortened_keep_ms).await;
                 }
                 _ => shortened_keep_ms = u64::MAX,
             }
@@ -274,12 +273,10 @@ impl MessageLog {
 
     /// Frees disk space by deleting consumed messages older than `keep_ms`, before the configured
     /// retention time has passed.
-    async fn expire_consumed(
-        &self,
-        configured: RetentionRule,
-        unused: Option<UnusedRule>,
-        keep_ms: u64,
-    ) {
+    async fn expire_consumed(&self, policy: RetentionPolicy, keep_ms: u64) {
+        let configured = policy.rule;
+        // An offline group may only be pausing, so it keeps its messages for the retention time.
+        let unused = policy.unused_rule(false);
         let rule = RetentionRule {
             keep_ms: configured.keep_ms,
             even_unconsumed: false,

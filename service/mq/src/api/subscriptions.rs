@@ -1,10 +1,13 @@
 //! Expires the members of groups, and records in the log which subscriptions they use.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::diagnosis::subscribed_filter;
+use super::pulls::PullKey;
 use super::{IDLE_TIMEOUT, MessageLog, remoting};
 use crate::state::{Broker, Command, Name};
 
@@ -14,6 +17,8 @@ const SKIPPED_INTERVAL: Duration = Duration::from_secs(60);
 /// The age at which the recorded use of a subscription is renewed, in milliseconds.
 const RENEWAL_MS: u64 = 600_000;
 const COMMANDS_PER_ENTRY_MAX: usize = 256;
+/// Maximum number of index records that one round reads to continue a range of skipped messages.
+const GAP_RECORDS_MAX: u64 = 10_000;
 
 impl MessageLog {
     pub(super) async fn track_subscriptions(self) {
@@ -30,7 +35,7 @@ impl MessageLog {
             let mut commands = self.named_commands(&state);
             if skipped_recorded_at.elapsed() >= SKIPPED_INTERVAL {
                 skipped_recorded_at = Instant::now();
-                commands.extend(self.skipped_commands(&state));
+                commands.extend(self.skipped_commands(&state).await);
             }
             drop(state);
 
@@ -91,21 +96,59 @@ impl MessageLog {
         commands.collect()
     }
 
-    fn skipped_commands(&self, state: &Broker) -> Vec<Command> {
-        let pulls = self.pulls().select(&|_| true).into_iter();
-        let commands = pulls.filter_map(|(key, pull)| {
-            let progress = state.group(&key.group)?.progress(&key.topic, key.queue)?;
-            let is_behind = pull.skipped.contains(&progress.offset?)
-                && progress.first_needed() < Some(pull.skipped.end)
-                && !self.clients().is_broadcasting(&key.group, key.link);
+    async fn skipped_commands(&self, state: &Broker) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for (key, pull) in self.pulls().select(&|_| true) {
+            if let Some(offsets) = self.newly_skipped(state, &key, pull.skipped).await {
+                commands.push(Command::Skipped {
+                    group: key.group,
+                    topic: key.topic,
+                    queue: key.queue,
+                    offsets,
+                });
+            }
+        }
+        commands
+    }
 
-            is_behind.then_some(Command::Skipped {
-                group: key.group,
-                topic: key.topic,
-                queue: key.queue,
-                offsets: pull.skipped,
-            })
-        });
-        commands.collect()
+    /// Returns the messages from the group's first needed one on that its filter has passed over.
+    /// `skipped` are those of one connection.
+    async fn newly_skipped(
+        &self,
+        state: &Broker,
+        key: &PullKey,
+        skipped: Range<u64>,
+    ) -> Option<Range<u64>> {
+        let progress = state.group(&key.group)?.progress(&key.topic, key.queue)?;
+        let needed = progress.first_needed().filter(|it| *it < skipped.end)?;
+        if self.clients().is_broadcasting(&key.group, key.link) {
+            return None;
+        }
+        if skipped.contains(&needed) {
+            return Some(skipped);
+        }
+
+        // After a reconnection, the last skips of the earlier connection are not recorded.
+        if Some(needed) == progress.offset {
+            return None;
+        }
+        let filter = subscribed_filter(&self.local_consumers(&key.group), &key.topic);
+        let count = (skipped.start - needed).min(GAP_RECORDS_MAX) as usize;
+        let records = self
+            .read_records(&key.topic, key.queue, needed, count)
+            .await
+            .ok()?;
+        let passed_over = records
+            .iter()
+            .take_while(|(_, record)| !filter.may_match(record.tag));
+        let (last, _) = passed_over.last()?;
+
+        Some(
+            needed..if last + 1 >= skipped.start {
+                skipped.end
+            } else {
+                last + 1
+            },
+        )
     }
 }

@@ -201,6 +201,10 @@ impl ConsumerProgress {
     /// Commits a pull consumer's offset, unless it is stale or a reset is pending.
     pub(super) fn commit_offset(&mut self, offset: u64) {
         self.is_uncommitted = false;
+        if self.offset != Some(offset) {
+            // The consumer may have received these messages with another filter.
+            self.skipped = None;
+        }
         if offset < self.claimed_from {
             return;
         }

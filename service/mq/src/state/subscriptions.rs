@@ -101,7 +101,9 @@ impl Broker {
             && progress.reset.is_none()
             && is_stored
         {
-            progress.skipped = Some(offsets);
+            let earlier = progress.skipped.take();
+            let adjacent = earlier.filter(|it| (it.start..=it.end).contains(&offsets.start));
+            progress.skipped = Some(adjacent.map_or(offsets.start, |it| it.start)..offsets.end);
         }
         CommandResult::Done
     }

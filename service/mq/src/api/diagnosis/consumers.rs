@@ -82,23 +82,23 @@ impl GroupActivity {
             .or_else(|| pulls.find_map(|pull| pull.client.as_deref()))
     }
 
-    /// Returns the filter of a member that subscribes to a topic.
-    pub(super) fn filter(&self, topic: &str) -> MessageFilter {
-        let filter = self.consumers.iter().find_map(|consumer| {
-            let kind = if consumer.sql_topics.contains(topic) {
-                SQL92
-            } else {
-                ""
-            };
-            MessageFilter::parse(kind, consumer.subscriptions.get(topic)?).ok()
-        });
-        filter.unwrap_or_default()
-    }
-
     /// Returns the member that has last pulled from a queue.
     pub(in crate::api) fn owner(&self, broker: &str, topic: &str, queue: u32) -> Option<String> {
         self.last_pull(broker, topic, queue)?.client.clone()
     }
+}
+
+/// Returns the filter of the first consumer that subscribes to a topic.
+pub(in crate::api) fn subscribed_filter(consumers: &[Consumer], topic: &str) -> MessageFilter {
+    let filter = consumers.iter().find_map(|consumer| {
+        let kind = if consumer.sql_topics.contains(topic) {
+            SQL92
+        } else {
+            ""
+        };
+        MessageFilter::parse(kind, consumer.subscriptions.get(topic)?).ok()
+    });
+    filter.unwrap_or_default()
 }
 
 impl Consumer {

@@ -18,7 +18,9 @@ use super::deliver::DeliveredMessage;
 use super::filter::MessageFilter;
 use super::{Lag, MessageLog};
 use crate::state::{Broker, Name};
-pub(super) use consumers::{Consumer, ConsumersReport, ConsumersRequest, GroupActivity};
+pub(super) use consumers::{
+    Consumer, ConsumersReport, ConsumersRequest, GroupActivity, subscribed_filter,
+};
 use finding::{Finding, FindingKind};
 pub(super) use members::live;
 use queues::{GroupInLog, STALL_MS, Stall};
@@ -223,7 +225,7 @@ async fn find_stalled_queues(
                     let suffix = owner.map(|id| format!(" ({id})")).unwrap_or_default();
                     unread.push(format!("{broker}/{queue}{suffix}"));
                 } else {
-                    let filter = activity.filter(&topic);
+                    let filter = subscribed_filter(&activity.consumers, &topic);
                     let blocked = describe_blocked(
                         &view.log,
                         (name, &topic, queue),

@@ -351,7 +351,8 @@ pub(super) fn to_proto(
     };
 
     let (body, encoding) = client_readable_body(delivered);
-    let checksum = compute_digest(DigestType::Crc32, &body).unwrap_or_default();
+    // RocketMQ's proxy also sends MD5. The clients disagree about the leading zeros of a CRC-32.
+    let checksum = compute_digest(DigestType::Md5, &body).unwrap_or_default();
     let keys = properties.get(key::KEYS).unwrap_or_default();
     let user_properties = properties.iter().filter(|(name, _)| !is_reserved(name));
 
@@ -379,7 +380,7 @@ pub(super) fn to_proto(
                 .collect(),
             message_id: property(key::UNIQUE_ID).unwrap_or_else(offset_id),
             body_digest: Some(Digest {
-                r#type: DigestType::Crc32.into(),
+                r#type: DigestType::Md5.into(),
                 checksum,
             }),
             body_encoding: encoding.into(),
