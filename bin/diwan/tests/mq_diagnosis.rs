@@ -108,4 +108,13 @@ fn reset_of_one_queue_notifies_a_consumer_that_does_not_pull() {
     // The consumer commits its old offset before it acts on the notification.
     commit(&mut consumer, "0", "0");
     assert_eq!(column(&queue, "queues", "offset"), json!([1, 0]));
+
+    // A client that reconnects for each pull is also sent to the new offset only once.
+    let pull = || {
+        queue
+            .connect()
+            .call(code::PULL_MESSAGE, &pull_fields("1", "0"), b"")
+    };
+    assert_eq!(pull().0.code, response::PULL_OFFSET_MOVED);
+    assert_eq!(pull().0.code, response::SUCCESS);
 }

@@ -20,6 +20,7 @@ use diwan_service_role::{
 use diwan_storage_archive::Status;
 use diwan_storage_service_host::{Options, Service as _};
 use diwan_wire_admin::instances::InstanceConnection;
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::api::{
@@ -155,8 +156,31 @@ fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
 /// Returns the host's time zone. A job stores the name of its zone, so the binary's database must
 /// have that name.
 fn host_zone() -> TimeZone {
-    let zone = TimeZone::system().iana_name().map(TimeZone::get);
-    zone.and_then(Result::ok).unwrap_or(TimeZone::UTC)
+    named_zone(&TimeZone::system(), Timestamp::now()).unwrap_or_else(|| {
+        tracing::warn!(
+            "the host's time zone has no name, so XXL-JOB's API uses UTC until you run \
+             `diwan job zone set`"
+        );
+        TimeZone::UTC
+    })
+}
+
+/// Returns a zone of the database with the same times. A copied /etc/localtime has no name.
+fn named_zone(zone: &TimeZone, now: Timestamp) -> Option<TimeZone> {
+    if let Some(named) = zone.iana_name().and_then(|name| TimeZone::get(name).ok()) {
+        return Some(named);
+    }
+
+    let offset_s = zone.to_offset(now).seconds();
+    let is_fixed = zone.following(now).next().is_none();
+    let name = match offset_s / 3_600 {
+        0 => "UTC".to_owned(),
+        // These names have the opposite sign.
+        hours => format!("Etc/GMT{:+}", -hours),
+    };
+    TimeZone::get(&name)
+        .ok()
+        .filter(|_| is_fixed && offset_s % 3_600 == 0)
 }
 
 impl Role for Config {
@@ -299,5 +323,27 @@ impl Running for Jobs {
     fn archives(&self) -> Vec<(&'static str, Status)> {
         let archive = self.archive().map(|archive| (GROUP, archive.status()));
         archive.into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_without_a_name_gets_one_if_its_offset_is_fixed() {
+        for (rule, expected) in [
+            ("CST-8", Some("Etc/GMT-8")),
+            ("UTC0", Some("UTC")),
+            ("IST-5:30", None),
+            ("EST5EDT,M3.2.0,M11.1.0", None),
+        ] {
+            let zone = named_zone(&TimeZone::posix(rule).unwrap(), Timestamp::now());
+            assert_eq!(
+                zone.as_ref().and_then(TimeZone::iana_name),
+                expected,
+                "{rule}"
+            );
+        }
     }
 }

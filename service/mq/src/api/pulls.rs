@@ -68,6 +68,14 @@ impl Pulls {
         })
     }
 
+    /// Returns whether a pull on any connection has received the reset of a queue to `offset`.
+    pub(super) fn has_moved(&self, key: &PullKey, offset: u64) -> bool {
+        self.0.lock().iter().any(|(other, state)| {
+            state.notice == Some(ResetNotice::Moved(offset))
+                && (&other.group, &other.topic, other.queue) == (&key.group, &key.topic, key.queue)
+        })
+    }
+
     /// Records that the filter has passed over `offsets`.
     pub(super) fn record_skipped(&self, key: &PullKey, offsets: Range<u64>) {
         if offsets.is_empty() {

@@ -167,7 +167,17 @@ async fn brokers_of_topic(
             messages.route_of_all_groups(topic),
             messages.route_of_all_groups(COMMON_TOPIC),
         );
-        let other_brokers = other_groups(messages, &route);
+        let mut other_brokers = other_groups(messages, &route);
+        // Java clients before 5.2 reject a route that names this type.
+        if messages
+            .topic_definition(topic)
+            .is_some_and(|it| it.message_type() == PRIORITY)
+        {
+            for broker in &mut other_brokers {
+                broker.message_types = message_types(PRIORITY);
+            }
+        }
+
         let is_shared =
             !other_brokers.is_empty() || !other_groups(messages, &common_route).is_empty();
         (other_brokers, is_shared.then_some(route))
@@ -275,7 +285,7 @@ fn other_groups(messages: &MessageLog, route: &Route) -> Vec<BrokerQueues> {
             },
             queues: Queues { read, write, perm },
             // The other group checks the type of each message itself.
-            message_types: [message_types(""), message_types(PRIORITY)].concat(),
+            message_types: message_types(""),
         })
     });
     other_brokers.collect()

@@ -35,8 +35,12 @@ pub(super) async fn record_pull(
 ) -> Result<(), ChangeError> {
     let messages = &peer.messages;
     let confirmed = messages.pulls().record_pull(key, offset);
-    let is_pending = |reset: &u64| Some(*reset) == pending_reset(messages, key);
-    let Some(reset) = confirmed.filter(|it| is_pending(it) && !messages.may_be_outdated()) else {
+    let is_confirmed = |reset: &u64| {
+        // The consumer may have reconnected since it has received the reset.
+        confirmed == Some(*reset) || offset == *reset && messages.pulls().has_moved(key, offset)
+    };
+    let reached = pending_reset(messages, key).filter(is_confirmed);
+    let Some(reset) = reached.filter(|_| !messages.may_be_outdated()) else {
         return Ok(());
     };
 
