@@ -195,6 +195,7 @@ fn a_commit_waits_until_its_node_has_caught_up() {
         hosts.map(|host| start_queue_node(root.path(), &host, &[], &["--peers", &peers]));
     for node in &nodes {
         node.wait_for_upgrade();
+        node.wait_for_ok("GET /mq/v1/topics", "");
     }
 
     let leader = wait_for_leader(&nodes, "mq");

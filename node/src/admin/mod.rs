@@ -22,6 +22,7 @@ mod takeover_report;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{HeaderMap, header};
@@ -94,6 +95,19 @@ pub(crate) struct RoleState {
 }
 
 impl RoleState {
+    /// Returns the running role. On a new node, a role starts shortly after its log has a leader.
+    async fn wait_until_started(&self) -> Option<&dyn Running> {
+        const TIMEOUT: Duration = Duration::from_secs(2);
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+        let deadline = Instant::now() + TIMEOUT;
+        let is_enabled = self.required_logs.is_some();
+        while is_enabled && self.running.get().is_none() && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        self.running.get().map(|running| &**running)
+    }
+
     pub(crate) fn new(
         role: &'static RoleDescriptor,
         required_logs: Option<Vec<&'static str>>,
@@ -279,13 +293,8 @@ async fn forward_to_role(
             role.role.title
         ))
     };
-    let Ok(response) = role
-        .running
-        .get()
-        .ok_or_else(disabled_error)?
-        .routes()
-        .oneshot(request)
-        .await;
+    let running = role.wait_until_started().await.ok_or_else(disabled_error)?;
+    let Ok(response) = running.routes().oneshot(request).await;
     Ok(response)
 }
 
