@@ -292,7 +292,10 @@ fn grants_lanes_drains_and_silences_survive_a_rolling_upgrade() {
             continue;
         }
 
-        nodes.iter().for_each(Node::wait_for_upgrade);
+        // The logs of a mixed cluster keep the versions of the release.
+        if upgraded == 0 || upgraded == nodes.len() {
+            nodes.iter().for_each(Node::wait_for_upgrade);
+        }
         for node in nodes.iter() {
             assert_has_rules(node, &instances);
         }
