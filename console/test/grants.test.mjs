@@ -43,7 +43,7 @@ await Promise.all([
 test("every offered page shows only what the user may read", async (page, t) => {
   await logIn(page, node, "dana");
   const offered = await page.locator(".side nav a:not(.brand)").evaluateAll((links) => links.map((link) => link.hash.slice(1)));
-  const expected = "/ /services /configs /proposals /namespaces /jobs /runs /executors /topics /groups /messages /traffic /rules /proxies";
+  const expected = "/ /services /configs /proposals /namespaces /ai /jobs /runs /executors /topics /groups /messages /traffic /rules /proxies";
   assert.deepEqual(offered, expected.split(" "));
 
   for (const route of [...offered, "/topics/ledger", "/groups/billing", "/jobs/bank-report", "/traffic/shop/pay"]) {

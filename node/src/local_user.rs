@@ -1,6 +1,5 @@
 //! Identifies the OS user behind a local TCP connection, using Linux's `sock_diag` netlink API.
 
-use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
@@ -19,14 +18,9 @@ const UID_OFFSET: usize = 16 + 64;
 
 /// Returns the name of the local user who owns the connection from `from` to `listener`.
 pub(crate) fn connection_owner_name(from: SocketAddr, listener: SocketAddr) -> Option<String> {
-    let uid = socket_owner_uid(from, listener).ok()??.to_string();
-    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let name = users.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)? == uid).then(|| name.to_owned())
-    });
-    Some(name.unwrap_or_else(|| format!("uid {uid}")))
+    socket_owner_uid(from, listener)
+        .ok()?
+        .map(diwan_core_platform::user_name)
 }
 
 /// Returns the user ID that owns a socket.

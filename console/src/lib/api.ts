@@ -50,6 +50,34 @@ export interface AdvancedClock {
   warnings: string[];
 }
 
+/** One version of an MCP server or an agent. */
+export interface AiService {
+  kind: AiServiceKind;
+  namespace: string;
+  name: string;
+  description: string;
+  /** The protocol of an MCP server, or the transport of an agent. */
+  protocol: string;
+  version: string;
+  /** All versions, oldest first. */
+  versions: string[];
+  /** The addresses that clients receive. */
+  endpoints: string[];
+  /** The tools of an MCP server, or the skills of an agent. */
+  tools: AiTool[];
+  /** The configurations that store this version, as `GROUP/DATA_ID`. */
+  configs: string[];
+  /** The reason why the version or its endpoints could not be read. */
+  error: string | null;
+}
+
+export type AiServiceKind = "mcp" | "agent";
+
+export interface AiTool {
+  name: string;
+  description: string;
+}
+
 export interface AlertList {
   alerts: ActiveAlert[];
   more: boolean;
@@ -1102,6 +1130,13 @@ export interface KeyRemoved {
   removed: string;
 }
 
+export interface KeyRotation {
+  /** Identifies the key with which all secrets are now encrypted. */
+  key_id: string;
+  /** The number of secrets that had another key. */
+  reencrypted: number;
+}
+
 /** The result of `kill`. */
 export interface Killed {
   /** The number of runs that were killed. */
@@ -1308,6 +1343,8 @@ export interface Namespace {
   configs: number;
   /** Whether each change needs a second user's approval. */
   protected: boolean;
+  /** Whether `${secret:NAME}` is replaced in its configurations. */
+  secrets: boolean;
   /** The value for `expected_version`. It is 0 for a namespace without a name or description. */
   version: number;
 }
@@ -1581,23 +1618,36 @@ export interface PrometheusFileText {
 
 export interface Proposal {
   id: number;
-  /** The configuration, as `NAMESPACE/GROUP/DATA_ID`. */
+  /** The first configuration, as `NAMESPACE/GROUP/DATA_ID`. */
   name: string;
-  /** The change: `publish`, `remove`, `rollback`, `rollout`, `promote` or `halt`. */
+  /** All configurations that the proposal changes. */
+  names: string[];
+  /** The change: `publish`, `remove`, `rollback`, `rollout`, `promote`, `halt`, or `batch` for a mix. */
   action: string;
+  reason: string;
+  /** The comments, oldest first, including that of the decision. A list has none. */
+  comments: ProposalComment[];
   author: string;
   at_ms: number;
   state: ProposalState;
   decided_by: string | null;
   decided_ms: number | null;
-  /** The effects on the current configuration. Lists and decided proposals have none. */
+  /** The effects on the current configurations. Lists and decided proposals have none. */
   differences: ProposedDifference[];
+}
+
+export interface ProposalComment {
+  user: string;
+  at_ms: number;
+  text: string;
 }
 
 export type ProposalState = "pending" | "approved" | "rejected" | "outdated";
 
 /** The effect of a proposal on the live release or on one gray release. */
 export interface ProposedDifference {
+  /** The configuration, as `NAMESPACE/GROUP/DATA_ID`. */
+  name: string;
   /** The name of the gray release. Null for the live release. */
   gray: string | null;
   /** Null if the release does not exist yet. */
@@ -2428,6 +2478,27 @@ export interface SearchResults {
   hits: SearchHit[];
   /** The reasons why the results may be outdated or incomplete. */
   warnings: string[];
+}
+
+export interface Secret {
+  namespace: string;
+  name: string;
+  /** The users whose Nacos clients receive the value. */
+  users: string[];
+  /** The Apollo applications that receive the value. */
+  applications: string[];
+  /** Patterns `GROUP/DATA_ID` for the configurations that may use the secret. */
+  configs: string[];
+  /** The configurations that use the secret, as `GROUP/DATA_ID`, if the caller may read them. */
+  used_by: string[];
+  /** Whether the namespace enables secrets. */
+  enabled: boolean;
+  /** Identifies the key that has encrypted the value. */
+  key_id: string;
+  /** Whether the responding node has that key. */
+  has_key: boolean;
+  author: string;
+  at_ms: number;
 }
 
 /** The response of `GET /security/v1/ports`. */

@@ -26,15 +26,17 @@ export function learnProtection(error: unknown): void {
 export class Approval {
   hasProposed = false;
   readonly #namespaces: string[];
+  readonly reason: string;
 
-  constructor(namespaces: string[]) {
+  constructor(namespaces: string[], reason = "") {
     this.#namespaces = namespaces;
+    this.reason = reason;
   }
 
   /** Returns the query of a request that changes a configuration in this namespace. */
-  queryFor(namespace: string): { propose: boolean } {
+  queryFor(namespace: string): { propose: boolean; reason: string } {
     const propose = this.#namespaces.includes(namespaceId(namespace));
     this.hasProposed ||= propose;
-    return { propose };
+    return { propose, reason: propose ? this.reason : "" };
   }
 }

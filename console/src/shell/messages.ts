@@ -5,6 +5,7 @@ export const m = defineMessages({
   services: ["Services", "服务列表"],
   instances: ["Instances", "应用实例"],
   configs: ["Configurations", "配置列表"],
+  ai: ["MCP and agents", "MCP 与智能体"],
   proposals: ["Proposals", "变更审批"],
   namespaces: ["Namespaces", "命名空间"],
   jobs: ["Jobs", "任务管理"],

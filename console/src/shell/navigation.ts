@@ -45,6 +45,7 @@ export const GROUPS: { label?: Label; entries: Entry[] }[] = [
       { path: "configs", label: "configs", icon: "config", key: "f", load: configs },
       { path: "proposals", label: "proposals", icon: "check", load: configs },
       { path: "namespaces", label: "namespaces", icon: "layers", load: configs },
+      { path: "ai", label: "ai", icon: "graph", load: configs },
     ],
   },
   {

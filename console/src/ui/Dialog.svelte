@@ -7,6 +7,7 @@
   import Command from "./Command.svelte";
   import ConflictView from "./ConflictView.svelte";
   import ErrorNotice from "./ErrorNotice.svelte";
+  import Field from "./Field.svelte";
   import Icon from "./Icon.svelte";
   import { m } from "./messages";
   import Notice from "./Notice.svelte";
@@ -15,10 +16,12 @@
 
   let { open = $bindable(), role = "operator", ...props }: DialogProps<Result> & { open: boolean } = $props();
 
+  const REMARK_LENGTH_MAX = 2000;
   const id = $props.id();
   let element: HTMLDialogElement | undefined;
   let error: unknown = $state.raw();
   let isBusy = $state(false);
+  let reason = $state("");
 
   let hasInput = false;
   let asksToDiscard = $state(false);
@@ -34,6 +37,7 @@
   function show(dialog: HTMLDialogElement) {
     element = dialog;
     error = undefined;
+    reason = "";
     hasInput = asksToDiscard = false;
     dialog.showModal();
     // An update of the page could remove the row or button that owns this form.
@@ -96,7 +100,7 @@
     isBusy = true;
     error = undefined;
     try {
-      const approval = new Approval(proposes ? protectedNamespaces : []);
+      const approval = new Approval(proposes ? protectedNamespaces : [], reason);
       const result = await run(approval);
 
       if (approval.hasProposed) toast(m.proposed);
@@ -138,6 +142,7 @@
         {#if isReady}{@render props.children?.()}
         {:else if props.edit?.loadError}<ErrorNotice error={props.edit.loadError} />
         {:else}<Skeleton />{/if}
+        {#if proposes && props.run && isReady}<Field label={m.reason} hint={m.reasonHint} maxlength={REMARK_LENGTH_MAX} bind:value={reason} />{/if}
         {#if props.command && isReady}
           <div class="stack command"><span class="muted small">{m.command}</span><Command command={props.command} /></div>
         {/if}

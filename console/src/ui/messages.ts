@@ -9,6 +9,8 @@ export const m = defineMessages({
   protected: ["Protected", "受保护"],
   isProtected: [(namespace: string) => `The namespace ${namespace} is protected.`, (namespace) => `命名空间 ${namespace} 受保护。`],
   approvalHint: ["A change there takes effect only after another user approves it.", "其中的变更需经另一位用户审批后才会生效。"],
+  reason: ["Reason for the change", "变更原因"],
+  reasonHint: ["The reviewers see it.", "审批人可以看到此内容。"],
   approvalNeedsLogin: [
     "To request an approval, log in at the console's HTTPS port. This port has no user.",
     "如需申请审批，请通过控制台的 HTTPS 端口登录。当前端口没有登录用户。",

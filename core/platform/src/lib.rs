@@ -14,6 +14,18 @@ pub use os::{
     set_direct_io,
 };
 
+/// Returns the name of a user in `/etc/passwd`, or else `uid N`.
+pub fn user_name(uid: u32) -> String {
+    let uid = uid.to_string();
+    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let name = users.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        let name = fields.next()?;
+        (fields.nth(1)? == uid).then(|| name.to_owned())
+    });
+    name.unwrap_or_else(|| format!("uid {uid}"))
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::FileExt as _;

@@ -57,12 +57,16 @@ const READ_ONLY_POST_ROUTES: [&str; 5] = [
     "/saga/v1/check",
 ];
 /// Request parameters that identify the change and its object. Only these are recorded.
-const RECORDED_PARAMETERS: [&str; 31] = [
+const RECORDED_PARAMETERS: [&str; 35] = [
     "namespaceId",
     "tenant",
     "groupName",
     "group",
     "dataId",
+    "mcpName",
+    "mcpId",
+    "agentName",
+    "version",
     "customNamespaceId",
     "ids",
     "serviceName",

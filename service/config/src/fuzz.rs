@@ -14,6 +14,12 @@ pub fn fuzz_values(data: &[u8]) {
         let _ = check_syntax(kind, &text);
     }
     let _ = find_warning("yaml", "a.properties", &text);
+    for kind in ["json", "yaml", "toml", "xml", "properties"] {
+        let (value, template) = text.split_once('\n').unwrap_or_default();
+        let values = [("s", value.to_owned())].into();
+        let _ = crate::format::check_substitution(kind, "a", template, &values);
+    }
+    let _ = crate::state::placeholder_names(&text);
     let metadata = diwan_wire_zip::write(&[(".metadata.yml".to_owned(), data.to_vec())]);
     for file in [data, &metadata.unwrap_or_default()] {
         let _ = export_format::read_export(file, 1 << 20);
@@ -25,6 +31,7 @@ pub fn fuzz_values(data: &[u8]) {
 /// Returns typical configuration files as fuzz seeds.
 pub fn seeds() -> Vec<Vec<u8>> {
     let files = [
+        "pa'ss\nlogin: {password: '${secret:s}'}\n",
         "# limits\nlimit = 100\nname : k\\u00e4se \\\n  roll\nempty\n",
         "limits:\n  - &a {amount: 1.5, who: [x, y]}\n  - *a\n---\ntext: |\n  a\n  b\n",
         "{\"a\": [1, 2.5e3, null, {\"b\": \"\\u00e4\"}]}",

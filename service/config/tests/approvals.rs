@@ -1,6 +1,6 @@
 //! Tests of protected namespaces and of versions in the state machine.
 
-use diwan_service_config::state::{About, Approvals, Command, Configs, Publish, Rejection};
+use diwan_service_config::state::{About, Approvals, Command, Configs, Key, Publish, Rejection};
 use diwan_storage_service_host::Service as _;
 
 use crate::releases::{TestLog, test_key};
@@ -19,6 +19,7 @@ fn publish_command(content: &str) -> Command {
 fn propose_command(command: Command) -> Command {
     Command::Propose {
         author: "ann".to_owned(),
+        reason: String::new(),
         command: command.into(),
     }
 }
@@ -29,6 +30,7 @@ fn decide_command(id: u64, user: &str, is_approved: bool) -> Command {
         key: test_key(),
         user: user.to_owned(),
         is_approved,
+        comment: String::new(),
     }
 }
 
@@ -132,7 +134,7 @@ fn the_number_of_stored_proposals_is_bounded() {
     for _ in 0..3 {
         let mut ids = Vec::new();
         let error = loop {
-            match log.apply(propose_command(publish_command("two"))) {
+            match log.apply(propose_command(publish_command(&ids.len().to_string()))) {
                 Ok(id) => ids.push(id),
                 Err(error) => break error,
             }
@@ -148,4 +150,63 @@ fn the_number_of_stored_proposals_is_bounded() {
             rejected.min(500)
         );
     }
+}
+
+#[test]
+fn a_batch_is_applied_whole_or_not_at_all() {
+    let mut log = protected_log();
+    let other_key = Key::new("dev", "g", "other").unwrap();
+    let remove_other = Command::Remove {
+        key: other_key.clone(),
+        gray: None,
+    };
+    let mut create_other = publish_command("other");
+    if let Command::Publish(publish) = &mut create_other {
+        publish.key = other_key.clone();
+    }
+
+    let batch = Command::Batch(vec![create_other.clone(), publish_command("two")]);
+    assert_eq!(
+        log.apply(batch.clone()),
+        Err(Rejection::Protected("public".to_owned()))
+    );
+    let disguised = Command::Register(vec![publish_command("two")]);
+    assert_eq!(
+        log.apply(disguised),
+        Err(Rejection::Protected("public".to_owned()))
+    );
+    let failing = Command::Batch(vec![
+        create_other.clone(),
+        remove_other.clone(),
+        remove_other,
+    ]);
+    assert!(matches!(log.apply(failing), Err(Rejection::NotFound(_))));
+    assert_eq!(log.state.lock().item(&other_key), None);
+
+    // A change of one configuration outdates the whole proposal.
+    let outdated = log
+        .apply(propose_command(Command::Batch(vec![
+            publish_command("two"),
+            create_other.clone(),
+        ])))
+        .unwrap();
+    log.apply(create_other).unwrap();
+    assert_eq!(
+        log.apply(decide_command(outdated, "bob", true)),
+        Err(Rejection::Outdated)
+    );
+    assert_eq!(log.content_seen_by("").as_deref(), Some("one"));
+}
+
+#[test]
+fn a_repeated_proposal_is_stored_and_announced_once() {
+    let mut log = protected_log();
+    let ids = [(); 2].map(|()| log.apply(propose_command(publish_command("two"))).unwrap());
+    assert_eq!(ids[0], ids[1]);
+
+    // A new leader repeats what its predecessor has not recorded.
+    let outstanding = log.state.lock().outstanding(2, 0).unwrap();
+    assert_eq!(outstanding.len(), 1);
+    log.apply(Command::Announced(outstanding[0])).unwrap();
+    assert_eq!(log.state.lock().outstanding(2, 0), Some(Vec::new()));
 }

@@ -47,6 +47,9 @@ pub trait ConfigService: Send + Sync {
     /// Waits until the store's revision is greater than `revision`.
     fn changed_after(&self, revision: u64) -> Task<'_, ()>;
 
+    /// Returns the live value of one configuration.
+    fn value(&self, namespace: &str, group: &str, data_id: &str) -> Option<Arc<str>>;
+
     /// Returns the values of one group, ordered by data ID.
     fn group(&self, namespace: &str, group: &str) -> Vec<ConfigValue>;
 

@@ -8,7 +8,7 @@ use axum::Router;
 use diwan_core_auth::Principal;
 use diwan_core_rollout::Rules;
 use diwan_wire_admin::instances::InstanceConnection;
-use diwan_wire_nacos::{Failure, Payload, Request};
+use diwan_wire_nacos::{Failure, Instance, InstanceRequest, ItemName, Payload, Request};
 use tokio::sync::watch;
 
 use crate::{RulesError, Task};
@@ -87,6 +87,23 @@ pub trait RegistryService: Send + Sync {
         caller: Principal,
         request: Request,
     ) -> Task<'_, Result<Payload, Failure>>;
+
+    /// Registers or deregisters a persistent instance.
+    fn change_persistent<'a>(
+        &'a self,
+        caller: &'a Principal,
+        request: InstanceRequest,
+    ) -> Task<'a, Result<(), Failure>>;
+
+    /// Returns the instances that a caller outside of all lanes would receive, also unhealthy ones.
+    fn listed_instances<'a>(
+        &'a self,
+        caller: &'a Principal,
+        service: &'a ItemName,
+    ) -> Task<'a, Result<Vec<Instance>, Failure>>;
+
+    /// Returns the names of all services, without a permission check.
+    fn service_names(&self) -> Task<'_, Result<Vec<ItemName>, Failure>>;
 
     /// Removes the instances and subscriptions of a closed gRPC connection.
     fn nacos_closed(&self, connection: u64);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use diwan_app_admin_client::Request;
+use diwan_wire_admin::Revision;
 use serde::Serialize;
 
 use crate::directory::{Declared, ObjectId};
@@ -23,11 +24,12 @@ pub enum Scope<'a> {
 }
 
 /// The way in which changes are made.
-#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Write,
-    /// Changes of configurations are proposed for approval, and nothing is written.
-    Propose,
+    /// The changes of configurations become one proposal, and nothing is written.
+    Propose {
+        reason: String,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -59,7 +61,7 @@ pub struct Change {
     pub status: Status,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proposal: Option<u64>,
-    /// The request that makes or proposes the change, until it has been sent.
+    /// The request that makes the change, until it has been sent.
     #[serde(skip)]
     pub(crate) request: Option<Request>,
 }
@@ -119,6 +121,9 @@ pub struct Plan {
     pub protected_namespace: Option<String>,
     #[serde(skip)]
     mode: Mode,
+    /// The request that proposes all planned changes, until it has been sent.
+    #[serde(skip)]
+    pub(crate) proposal: Option<Request>,
 }
 
 impl Plan {
@@ -146,6 +151,7 @@ impl Plan {
                 warnings: directory.warnings.clone(),
                 protected_namespace: None,
                 mode,
+                proposal: None,
             },
             problems: Vec::new(),
         };
@@ -169,6 +175,18 @@ impl Plan {
             return Err(Error::Protected(namespace.clone()));
         }
 
+        if let Some(request) = self.proposal.take() {
+            let Revision { revision } = cluster.fetch(request)?;
+            for change in self
+                .changes
+                .iter_mut()
+                .filter(|it| it.status == Status::Planned)
+            {
+                change.status = Status::Proposed;
+                change.proposal = Some(revision);
+            }
+        }
+
         let changes = self.changes.iter_mut();
         let pending =
             Vec::from_iter(changes.filter_map(|change| Some((change.request.take()?, change))));
@@ -182,12 +200,7 @@ impl Plan {
                 total,
             })?;
 
-            if self.mode == Mode::Propose {
-                change.status = Status::Proposed;
-                change.proposal = response["revision"].as_u64();
-            } else {
-                change.status = Status::Done;
-            }
+            change.status = Status::Done;
 
             let warnings = response["warnings"].as_array().into_iter().flatten();
             let messages = warnings.filter_map(|warning| warning.as_str());
@@ -226,8 +239,12 @@ impl<'a> Planner<'a> {
         objects.map(|(_, object)| object).collect()
     }
 
-    pub(crate) fn is_proposal(&self) -> bool {
-        self.plan.mode == Mode::Propose
+    /// Returns the reason for the proposal, or `None` if the plan makes its changes.
+    pub(crate) fn proposal_reason(&self) -> Option<&str> {
+        match &self.plan.mode {
+            Mode::Write => None,
+            Mode::Propose { reason } => Some(reason),
+        }
     }
 
     /// Returns whether a problem would also stop the later edits of a followed directory.
@@ -272,7 +289,7 @@ impl<'a> Planner<'a> {
 
     /// Adds a change of a kind that has no approvals.
     pub(crate) fn add(&mut self, mut change: Change) {
-        if self.is_proposal() {
+        if self.proposal_reason().is_some() {
             change.status = Status::CannotBeProposed;
             change.request = None;
         }

@@ -8,6 +8,7 @@
 //! API's rows in `docs/reference/permissions.md`. After a change, run
 //! `UPDATE=1 cargo test -p diwan-wire-admin`.
 
+pub mod ai;
 pub mod alerts;
 pub mod catalog;
 pub mod cluster;
@@ -33,6 +34,7 @@ pub mod quota;
 pub mod registry;
 pub mod routes;
 pub mod saga;
+pub mod secrets;
 pub mod security;
 #[cfg(feature = "server")]
 pub mod server;

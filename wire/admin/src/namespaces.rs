@@ -16,6 +16,8 @@ pub struct Namespace {
     pub configs: usize,
     /// Whether each change needs a second user's approval.
     pub protected: bool,
+    /// Whether `${secret:NAME}` is replaced in its configurations.
+    pub secrets: bool,
     /// The value for `expected_version`. It is 0 for a namespace without a name or description.
     pub version: u64,
 }

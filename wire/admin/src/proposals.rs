@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Audience, ReleaseMetadata};
+use crate::config::{Audience, PublishRequest, ReleaseMetadata};
 
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ProposeQuery {
@@ -12,6 +12,47 @@ pub struct ProposeQuery {
     /// proposal's ID. A protected namespace accepts changes only in this way.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub propose: bool,
+    /// The reason for a proposed change, which its reviewers see.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+}
+
+/// Changes that are approved and made together.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct NewProposal {
+    pub reason: String,
+    pub changes: Vec<ItemChange>,
+}
+
+/// The change of one configuration. It has either `publish` or `delete`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct ItemChange {
+    /// The configuration, as `NAMESPACE/GROUP/DATA_ID`.
+    pub name: String,
+    /// Rejects the proposal unless the configuration has this version. 0 stands for none.
+    pub expected_version: Option<u64>,
+    pub publish: Option<PublishRequest>,
+    pub delete: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct NewComment {
+    pub comment: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ProposalComment {
+    pub user: String,
+    pub at_ms: u64,
+    pub text: String,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -29,7 +70,7 @@ pub struct ProposalQuery {
 pub enum ProposalState {
     #[default]
     Pending,
-    /// The configuration has changed since the proposal, which can now only be rejected.
+    /// A configuration has changed since the proposal, which can now only be rejected.
     Outdated,
     Approved,
     Rejected,
@@ -40,16 +81,21 @@ pub enum ProposalState {
 #[serde(default)]
 pub struct Proposal {
     pub id: u64,
-    /// The configuration, as `NAMESPACE/GROUP/DATA_ID`.
+    /// The first configuration, as `NAMESPACE/GROUP/DATA_ID`.
     pub name: String,
-    /// The change: `publish`, `remove`, `rollback`, `rollout`, `promote` or `halt`.
+    /// All configurations that the proposal changes.
+    pub names: Vec<String>,
+    /// The change: `publish`, `remove`, `rollback`, `rollout`, `promote`, `halt`, or `batch` for a mix.
     pub action: String,
+    pub reason: String,
+    /// The comments, oldest first, including that of the decision. A list has none.
+    pub comments: Vec<ProposalComment>,
     pub author: String,
     pub at_ms: u64,
     pub state: ProposalState,
     pub decided_by: Option<String>,
     pub decided_ms: Option<u64>,
-    /// The effects on the current configuration. Lists and decided proposals have none.
+    /// The effects on the current configurations. Lists and decided proposals have none.
     pub differences: Vec<ProposedDifference>,
 }
 
@@ -58,6 +104,8 @@ pub struct Proposal {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ProposedDifference {
+    /// The configuration, as `NAMESPACE/GROUP/DATA_ID`.
+    pub name: String,
     /// The name of the gray release. Null for the live release.
     pub gray: Option<String>,
     /// Null if the release does not exist yet.

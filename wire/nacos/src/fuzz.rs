@@ -47,6 +47,18 @@ pub fn seeds() -> Vec<Vec<u8>> {
             "InstanceRequest",
             r#"{"type":"registerInstance","serviceName":"s","instance":{"ip":"10.0.0.1","port":80,"weight":1.5,"metadata":{"a":"b"}}}"#,
         ),
+        (
+            "ReleaseMcpServerRequest",
+            r#"{"serverSpecification":{"name":"s","versionDetail":{"version":"1"},"remoteServerConfig":{"exportPath":"/sse"},"icons":[]},"endpointSpecification":{"type":"DIRECT","data":{"port":"80"}}}"#,
+        ),
+        (
+            "ReleaseAgentCardRequest",
+            r#"{"agentCard":{"name":"a b","version":"1","skills":[{"id":"x"}],"provider":null},"setAsLatest":true}"#,
+        ),
+        (
+            "ConfigFuzzyWatchRequest",
+            r#"{"groupKeyPattern":"public>>g*>>*","receivedGroupKeys":["d+g+public"],"watchType":"WATCH"}"#,
+        ),
     ];
 
     let messages = requests.map(|(class, json)| Payload::new(class, json.into()).encode_to_vec());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 
 use crate::message::messages;
-use crate::{Instance, Payload};
+use crate::{AgentRequest, FuzzyKind, FuzzyWatch, Instance, McpRelease, McpRequest, Payload};
 
 messages! {
     /// The first message of a client's stream.
@@ -151,6 +151,33 @@ messages! {
         /// Number of names per page.
         page_size: usize,
     }
+    /// Request to acquire or to release a lock.
+    LockRequest {
+        lock_instance: LockInstance,
+        /// `ACQUIRE` or `RELEASE`.
+        lock_operation_enum: String,
+    }
+    /// The name and the lease of a lock.
+    LockInstance {
+        key: String,
+        /// Duration of the lease, in milliseconds. A negative one selects the default.
+        expired_time: Option<i64>,
+        /// The only type is `NACOS_LOCK`.
+        lock_type: String,
+    }
+}
+
+/// A request to the registry of MCP servers and agents.
+#[derive(Clone, Debug, PartialEq)]
+pub enum AiRequest {
+    QueryMcpServer(McpRequest),
+    ReleaseMcpServer(Box<McpRelease>),
+    McpEndpoint(McpRequest),
+    QueryAgent(Box<AgentRequest>),
+    ReleaseAgent(Box<AgentRequest>),
+    AgentEndpoint(Box<AgentRequest>),
+    /// Replaces the connection's endpoints of one version.
+    BatchAgentEndpoint(Box<AgentRequest>),
 }
 
 /// A message from a client.
@@ -182,6 +209,12 @@ pub enum Request {
     ServiceQuery(ServiceQuery),
     /// See [`ServiceList`].
     ServiceList(ServiceList),
+    /// See [`FuzzyWatch`].
+    FuzzyWatch(FuzzyKind, FuzzyWatch),
+    /// See [`LockRequest`].
+    Lock(LockRequest),
+    /// See [`AiRequest`].
+    Ai(AiRequest),
     /// A client's response to a server push, with its class name.
     Response(String),
 }
@@ -234,6 +267,32 @@ impl Request {
             "SubscribeServiceRequest" => Self::Subscribe(parse_body(class, payload)?),
             "ServiceQueryRequest" => Self::ServiceQuery(parse_body(class, payload)?),
             "ServiceListRequest" => Self::ServiceList(parse_body(class, payload)?),
+            "ConfigFuzzyWatchRequest" => {
+                Self::FuzzyWatch(FuzzyKind::Config, parse_body(class, payload)?)
+            }
+            "NamingFuzzyWatchRequest" => {
+                Self::FuzzyWatch(FuzzyKind::Service, parse_body(class, payload)?)
+            }
+            "LockOperationRequest" => Self::Lock(parse_body(class, payload)?),
+            "QueryMcpServerRequest" => {
+                Self::Ai(AiRequest::QueryMcpServer(parse_body(class, payload)?))
+            }
+            "ReleaseMcpServerRequest" => {
+                Self::Ai(AiRequest::ReleaseMcpServer(parse_body(class, payload)?))
+            }
+            "McpServerEndpointRequest" => {
+                Self::Ai(AiRequest::McpEndpoint(parse_body(class, payload)?))
+            }
+            "QueryAgentCardRequest" => Self::Ai(AiRequest::QueryAgent(parse_body(class, payload)?)),
+            "ReleaseAgentCardRequest" => {
+                Self::Ai(AiRequest::ReleaseAgent(parse_body(class, payload)?))
+            }
+            "AgentEndpointRequest" => {
+                Self::Ai(AiRequest::AgentEndpoint(parse_body(class, payload)?))
+            }
+            "BatchAgentEndpointRequest" => {
+                Self::Ai(AiRequest::BatchAgentEndpoint(parse_body(class, payload)?))
+            }
             _ if class.ends_with("Response") => Self::Response(class.to_owned()),
             _ => return Err(RequestError::Unknown(class.chars().take(100).collect())),
         })

@@ -10,6 +10,10 @@ use crate::Payload;
 pub enum Code {
     /// The configuration does not exist.
     NotFound,
+    /// The MCP server or the agent does not exist.
+    NoResource,
+    /// The connection has too many fuzzy watches.
+    TooManyPatterns,
     /// The client's connection has no registered stream. The client reconnects.
     Unregistered,
     /// The server has no handler for this request.
@@ -34,6 +38,8 @@ impl Code {
     fn nacos_code(self) -> i32 {
         match self {
             Self::NotFound => 300,
+            Self::NoResource => 404,
+            Self::TooManyPatterns => 50_310,
             Self::Unregistered => 301,
             Self::NoHandler => 302,
             Self::BadParameter | Self::TooLarge | Self::TooMany => 400,

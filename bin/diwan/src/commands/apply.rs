@@ -30,9 +30,12 @@ pub(super) struct Apply {
     /// Also delete the objects that DIR/owns.json covers and that have no file
     #[arg(long)]
     prune: bool,
-    /// Propose the changes of configurations for another user's approval, and write nothing
+    /// Make one proposal of all changes of configurations, and write nothing
     #[arg(long)]
     propose: bool,
+    /// The reason that the reviewers of the proposal see
+    #[arg(long, value_name = "TEXT", requires = "propose")]
+    reason: Option<String>,
     #[command(flatten)]
     node: Node,
 }
@@ -80,7 +83,9 @@ impl Apply {
             Scope::Declared
         };
         let mode = if self.propose {
-            Mode::Propose
+            Mode::Propose {
+                reason: self.reason.clone().unwrap_or_default(),
+            }
         } else {
             Mode::Write
         };

@@ -5,6 +5,7 @@ use serde_json::json;
 use super::node::{ALL_LOGINS, LoginNode, bearer_auth};
 use super::permissions::nacos_frame;
 use super::table::permission_rows;
+use crate::alerts::MockEndpoint;
 use crate::support::write_files;
 
 const ITEM: &str = "/config/v1/items/prod/g/d";
@@ -243,6 +244,60 @@ fn a_directory_is_proposed_once_and_its_unchanged_files_need_no_approval() {
     assert_eq!(open_proposals()[0]["name"], "prod/g/new");
     assert_eq!(
         node.server.get("/config/v1/items/prod/g/new")["live"]["content"],
+        "new\n"
+    );
+}
+
+#[test]
+fn a_release_is_one_proposal_that_is_discussed_announced_and_approved_whole() {
+    let root = tempfile::tempdir().unwrap();
+    let node = start_protected(root.path());
+    let hook = MockEndpoint::start();
+    let receiver = json!({ "kind": "webhook", "url": format!("{}/hook", hook.url) });
+    node.admin_request("PUT /metrics/v1/receivers/reviewers", &receiver);
+    node.add_user("partial", json!({}), &[]);
+    node.grant("partial", "prod/*", false);
+    node.grant("partial", "prod/g", true);
+
+    let directory = root.path().join("files");
+    write_files(
+        &directory,
+        &[
+            ("config/prod/g/d", "third\n"),
+            ("config/prod/h/new", "new\n"),
+        ],
+    );
+    for _ in 0..2 {
+        let apply = format!(
+            "apply {} --propose --reason Release-2.4",
+            directory.display()
+        );
+        assert_eq!(node.run_as("ann", &apply).0, 0);
+    }
+    let list = node.server.get("/config/v1/proposals");
+    assert_eq!(list["total"], 1);
+    let id = &list["rows"][0]["id"];
+    hook.wait_for_message("/hook", &format!("proposals/{id} Release-2.4"));
+
+    for (user, command, is_allowed) in [
+        ("partial", format!("approve {id}"), false),
+        ("bob", format!("comment {id} Tested?"), true),
+        ("ann", format!("comment {id} Yes."), true),
+        ("bob", format!("approve {id} --comment Thanks"), true),
+        ("ann", format!("comment {id} Late"), false),
+    ] {
+        let (code, output) = node.run_as(user, &format!("config proposal {command}"));
+        assert_eq!(code == 0, is_allowed, "{user} {command}: {output}");
+    }
+
+    let (_, shown) = node.run_as("bob", &format!("config proposal show {id}"));
+    assert!(
+        shown.contains("Reason: Release-2.4\n\nbob: Tested?\n\nann: Yes.\n\nbob: Thanks"),
+        "{shown}"
+    );
+    hook.wait_for_message("/hook", "bob approved a change of prod/g/d and 1 more");
+    assert_eq!(
+        node.server.get("/config/v1/items/prod/h/new")["live"]["content"],
         "new\n"
     );
 }

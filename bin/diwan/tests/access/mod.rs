@@ -1,15 +1,19 @@
 //! Tests of authentication, authorization and auditing. All roles share one user store and one
 //! audit log.
 
+mod ai_registry;
 mod approvals;
 mod audit;
 mod bypasses;
 pub mod client;
 mod grants;
+mod locks;
+mod nacos_client;
 pub mod node;
 mod permissions;
 mod queue_permissions;
 mod rights;
+mod secrets;
 mod sessions;
 pub(crate) mod table;
 

@@ -219,6 +219,8 @@ impl Fixture {
             let propose = "PUT /config/v1/items/prod/g/proposed?propose=true";
             let proposal = console.send(propose, &operator, r#"{"content":"c"}"#).await;
             pattern.replace("{id}", &proposal.json()["revision"].to_string())
+        } else if pattern.starts_with("/config/v1/ai-services/") {
+            pattern.replace("{kind}", "mcp")
         } else if pattern.starts_with("/registry/v1/") {
             self.node.register_instance("prod", "kept", &operator).await;
             format!("{pattern}?service=kept")
@@ -510,11 +512,20 @@ fn the_port_table_lists_every_open_port() {
 pub(super) fn nacos_frame(class: &str, token: Option<&String>) -> Vec<u8> {
     let name = json!({ "tenant": "prod", "group": "g", "dataId": "d", "md5": "" });
     let instance = json!({ "ip": "127.0.1.1", "port": 80 });
+    let operation = if class.ends_with("EndpointRequest") {
+        "registerEndpoint"
+    } else if class.starts_with("Batch") {
+        "batchRegisterInstance"
+    } else {
+        "registerInstance"
+    };
     let body = json!({
         "tenant": "prod", "group": "g", "dataId": "d", "content": "c", "listen": true, "configListenContexts": [name],
         "namespace": "prod", "groupName": "g", "serviceName": "s", "instance": instance, "instances": [instance],
-        "type": if class.starts_with("Batch") { "batchRegisterInstance" } else { "registerInstance" },
-        "abilityTable": {},
+        "type": operation, "abilityTable": {}, "groupKeyPattern": "prod>>*>>*",
+        "namespaceId": "prod", "mcpName": "s", "agentName": "s", "address": "127.0.1.1", "port": 80,
+        "serverSpecification": { "name": "s", "version": "1" },
+        "endpoint": { "address": "127.0.1.1", "port": 80, "version": "1" },
     });
 
     let mut payload = Payload::new(class, body.to_string().into());

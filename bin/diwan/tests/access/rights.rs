@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::client::Headers;
+use super::nacos_client::NacosClient;
 use super::node::{ALL_LOGINS, LoginNode, bearer_auth};
 
 const RULES: &str = "/quota/v1/rules/shop";
@@ -176,4 +177,21 @@ fn rules_on_the_node_do_not_override_a_protected_source() {
     );
     node.admin_request(&put, &json!({ "flow": [rule(5)] }));
     assert_eq!(send(&put, &json!({ "flow": [] })).0, 409);
+}
+
+#[tokio::test]
+async fn an_interface_that_its_application_serves_is_not_listed_as_unavailable() {
+    let root = tempfile::tempdir().unwrap();
+    let node = start_with_users(root.path(), &[("app", &["--register"])]);
+    node.publish("prod/mapping/com.shop.Orders", "old,order");
+    let consumer = NacosClient::connect(&node, "app").await;
+    let subscription = json!({ "namespace": "prod", "serviceName": "providers:com.shop.Orders::", "subscribe": true });
+    consumer.call("SubscribeServiceRequest", subscription).await;
+
+    let unavailable = "/registry/v1/catalog?unavailable=true&contains=Orders";
+    assert_eq!(node.server.get(unavailable)["total"], 1);
+    node.register_instance("prod", "order", &log_in(&node, "app").await)
+        .await;
+    node.server
+        .wait_for_json(unavailable, |list| list["total"] == 0);
 }

@@ -38,13 +38,13 @@ struct MockState {
     messages: Vec<(String, Value)>,
 }
 
-struct MockEndpoint {
-    url: String,
+pub(crate) struct MockEndpoint {
+    pub(crate) url: String,
     state: Arc<Mutex<MockState>>,
 }
 
 impl MockEndpoint {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let state = Arc::<Mutex<MockState>>::default();
@@ -109,7 +109,7 @@ impl MockEndpoint {
 
     /// Returns the first message to `path` that contains `text`, once it has arrived.
     #[track_caller]
-    fn wait_for_message(&self, path: &str, text: &str) -> Value {
+    pub(crate) fn wait_for_message(&self, path: &str, text: &str) -> Value {
         let is_wanted = |(target, body): &(String, Value)| {
             target.starts_with(path) && body.to_string().contains(text)
         };

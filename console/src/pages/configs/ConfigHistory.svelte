@@ -16,7 +16,7 @@
   const namespacePath = $derived(path`/config/v1/namespaces/${namespace}`);
   const releases = fetched<ReleaseList>(() => `${itemPath(key)}/releases?limit=1000`);
   const proposals = fetched<Rows<Proposal>>(() => url(PROPOSALS_PATH, { contains: itemName(key), limit: 1000 }));
-  const proposalPaths = $derived(proposals.data?.rows.filter(({ name }) => name === itemName(key)).map(({ id }) => `${PROPOSALS_PATH}/${id}`) ?? []);
+  const proposalPaths = $derived(proposals.data?.rows.filter(({ names }) => names.includes(itemName(key))).map(({ id }) => `${PROPOSALS_PATH}/${id}`) ?? []);
 
   function parse({ what }: AuditEntry) {
     const [route = "", query] = what.split("?");

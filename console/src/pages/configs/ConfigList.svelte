@@ -5,14 +5,16 @@
   import ConfigTable from "./ConfigTable.svelte";
   import EditButton from "./EditButton.svelte";
   import ExportAction from "./ExportAction.svelte";
-  import { m } from "./messages";
+  import { m, secretMessages } from "./messages";
   import OpenProposals from "./OpenProposals.svelte";
+  import SecretTable from "./SecretTable.svelte";
   import TransferAction from "./TransferAction.svelte";
 
   const tabs = [
     { id: "list", label: m.title },
     { id: "listeners", label: m.byClient },
     { id: "compare", label: m.compareNamespaces },
+    { id: "secrets", label: secretMessages.secrets },
   ];
 </script>
 
@@ -27,6 +29,7 @@
     {#snippet children(tab)}
       {#if tab === "listeners"}<ClientListeners />
       {:else if tab === "compare"}<CompareNamespaces />
+      {:else if tab === "secrets"}<SecretTable />
       {:else}<ConfigTable />{/if}
     {/snippet}
   </Tabs>

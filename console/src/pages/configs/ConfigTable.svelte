@@ -54,7 +54,9 @@
     {@const release = shownRelease(item)}
     <td>
       <div class="row nowrap name">
-        <a class="truncate" href={itemLink(item, { find: content.value })}><Highlight text={item.data_id} search={list.view.search} /></a>
+        <a href={itemLink(item, { find: content.value })} title={item.data_id}>
+          <span class="truncate"><Highlight text={item.data_id} search={list.view.search} /></span>
+        </a>
         {#if Object.keys(item.grays).length}<Badge tone="info">{m.gray}</Badge>{/if}
         <Copy text={item.data_id} />
       </div>

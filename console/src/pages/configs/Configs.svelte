@@ -1,5 +1,7 @@
 <script lang="ts">
   import { route } from "../../lib";
+  import AiServiceList from "./AiServiceList.svelte";
+  import AiServicePage from "./AiServicePage.svelte";
   import ConfigEditor from "./ConfigEditor.svelte";
   import ConfigList from "./ConfigList.svelte";
   import ConfigPage from "./ConfigPage.svelte";
@@ -13,6 +15,8 @@
 </script>
 
 {#if area === "namespaces"}<Namespaces />
+{:else if area === "ai" && key}<AiServicePage namespace={key.namespace} kind={key.group} name={key.data_id} />
+{:else if area === "ai"}<AiServiceList />
 {:else if area === "proposals" && proposalId}<ProposalPage id={proposalId} />
 {:else if area === "proposals"}<ProposalList />
 {:else if key && action === "edit"}<ConfigEditor {key} />

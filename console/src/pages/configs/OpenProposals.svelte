@@ -13,7 +13,7 @@
 
   const query = $derived(key ? { contains: itemName(key) } : { limit: 0, count: true });
   const list = poll<Rows<Proposal>>(() => session.shows("config") && url(PROPOSALS_PATH, { open: true, ...query }), REFRESH_MS);
-  const own = $derived(list.data?.rows.filter(({ name }) => key && name === itemName(key)) ?? []);
+  const own = $derived(list.data?.rows.filter(({ names }) => key && names.includes(itemName(key))) ?? []);
 </script>
 
 {#if own.length}

@@ -4,8 +4,9 @@
   import type { ProposedDifference, ProposedValue } from "../../lib/api";
   import { Card, Copy, Diff, Notice, Table } from "../../ui";
   import FormatWarning from "./FormatWarning.svelte";
-  import { describeAudience, formatOfName, languageOf, ROLLOUT, type ItemKey } from "./item";
+  import { describeAudience, formatOfName, languageOf, ROLLOUT } from "./item";
   import { m } from "./messages";
+  import { keyOf } from "./proposal";
 
   const FIELDS: [string, (value: ProposedValue) => string | null][] = [
     [m.audience, ({ audience }) => audience && describeAudience(audience)],
@@ -16,12 +17,14 @@
     [m.dataKey, ({ about }) => about.encrypted_data_key],
   ];
 
-  const { key, difference, isOutdated }: { key: ItemKey; difference: ProposedDifference; isOutdated: boolean } = $props();
+  const { difference, isOutdated, showsName }: { difference: ProposedDifference; isOutdated: boolean; showsName: boolean } = $props();
 
+  const key = $derived(keyOf(difference));
   const { gray, before, after } = $derived(difference);
   const format = $derived((after ?? before)?.about.type || formatOfName(key.data_id) || "text");
   const afterLabel = $derived(isOutdated ? m.asProposed : m.afterApproval);
-  const title = $derived(gray === null ? m.currentRelease : gray === ROLLOUT ? m.gray : m.grayNamed(gray));
+  const release = $derived(gray === null ? m.currentRelease : gray === ROLLOUT ? m.gray : m.grayNamed(gray));
+  const title = $derived(showsName ? `${difference.name} · ${release}` : release);
   const fields = $derived(FIELDS.map(([label, read]) => ({ label, old: (before && read(before)) || DASH, new: (after && read(after)) || DASH })));
   const changedFields = $derived(fields.filter((field) => field.old !== field.new));
 </script>

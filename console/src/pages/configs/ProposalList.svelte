@@ -20,7 +20,10 @@
     {#snippet row(proposal)}
       {@const key = keyOf(proposal)}
       <td class="nowrap"><a href={links.proposal(proposal.id)}>{m.proposalNumber(proposal.id)}</a></td>
-      <td><span class="truncate">{key.data_id}</span><span class="truncate muted small">{key.group}</span></td>
+      <td>
+        <span class="truncate">{proposal.names.length > 1 ? m.andMore(key.data_id, proposal.names.length - 1) : key.data_id}</span>
+        <span class="truncate muted small">{proposal.reason || key.group}</span>
+      </td>
       <td><NamespaceBadge namespace={key.namespace} /></td>
       <td class="nowrap">{translate(proposalActions, proposal.action)}</td>
       <td>{proposal.author}</td>

@@ -235,6 +235,10 @@ export const m = defineMessages({
   hasProposals: ["Proposed changes of this configuration are not in effect yet.", "该配置有尚未生效的变更申请。"],
   waitingProposals: [(count: number) => `${plural(count, "proposal is", "proposals are")} waiting for a decision`, (count) => `${count} 个变更申请待处理`],
   change: ["Change", "变更类型"],
+  reason: ["Reason", "变更原因"],
+  comment: ["Comment", "评论"],
+  comments: ["Comments", "评论"],
+  addComment: ["Add a comment", "添加评论"],
   proposedBy: ["Proposed by", "申请人"],
   decidedBy: ["Decided by", "处理人"],
   now: ["Now", "当前"],
@@ -286,6 +290,51 @@ export const proposalActions = defineMessages({
   rollout: ["Change audience", "调整范围"],
   promote: ["Publish to all", "全量发布"],
   halt: ["Stop gray release", "停止灰度"],
+  batch: ["Several changes", "多项变更"],
+});
+
+export const secretMessages = defineMessages({
+  secrets: ["Secrets", "机密"],
+  empty: ["No secrets", "没有机密"],
+  emptyHint: ["A secret replaces ${secret:NAME} in a configuration, only for the accounts that it lists.", "机密会替换配置中的 ${secret:NAME}，且只提供给其中列出的账号。"],
+  create: ["New secret", "新建机密"],
+  editTitle: [(name: string) => `Edit the secret ${name}`, (name) => `编辑机密 ${name}`],
+  value: ["Value", "值"],
+  keptValue: ["Leave it empty to keep the current value.", "留空则保留当前的值。"],
+  configs: ["Allowed configurations", "允许使用的配置"],
+  configsHint: ["DATA-ID or GROUP/DATA-ID, separated by commas. * stands for any text.", "DATA-ID 或 GROUP/DATA-ID，以逗号分隔。* 表示任意文本。"],
+  users: ["Users", "用户"],
+  usersHint: ["The accounts of the Nacos clients that receive the value, separated by commas.", "可以获取该值的 Nacos 客户端账号，以逗号分隔。"],
+  applications: ["Apollo applications", "Apollo 应用"],
+  recipients: ["Recipients", "接收方"],
+  usedBy: ["Used by", "使用方"],
+  notEnabled: ["Not enabled in this namespace", "该命名空间未启用"],
+  missingKey: ["This node lacks the key", "本节点缺少密钥"],
+  saved: [(name: string) => `Saved the secret ${name}`, (name) => `已保存机密 ${name}`],
+  deleteEffect: [(name: string) => `The value of ${name} cannot be restored.`, (name) => `${name} 的值将无法恢复。`],
+  deleted: [(name: string) => `Deleted the secret ${name}`, (name) => `已删除机密 ${name}`],
+  enable: ["Enable secrets", "启用机密"],
+  enableEffect: [
+    (name: string) => `The placeholders of secrets in ${name} are replaced from now on.`,
+    (name) => `此后 ${name} 中的机密占位符将被替换。`,
+  ],
+});
+
+export const aiMessages = defineMessages({
+  title: ["MCP servers and agents", "MCP 服务与智能体"],
+  subtitle: ["The MCP servers and A2A agents that Nacos clients have registered.", "Nacos 客户端注册的 MCP 服务和 A2A 智能体。"],
+  empty: ["No MCP servers or agents", "没有 MCP 服务或智能体"],
+  mcp: ["MCP server", "MCP 服务"],
+  agent: ["Agent", "智能体"],
+  protocol: ["Protocol", "协议"],
+  endpoints: ["Endpoints", "端点"],
+  noEndpoint: ["No endpoint", "没有端点"],
+  tools: ["Tools", "工具"],
+  skills: ["Skills", "技能"],
+  storedIn: ["Stored in", "存储于"],
+  deleteVersion: ["Delete this version", "删除此版本"],
+  deleteEffect: [(name: string) => `Clients will no longer find ${name}.`, (name) => `客户端将无法再发现 ${name}。`],
+  deleted: [(name: string) => `Deleted ${name}`, (name) => `已删除 ${name}`],
 });
 
 export const toneNames = defineMessages({

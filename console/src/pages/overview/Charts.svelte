@@ -12,8 +12,10 @@
   // Every node stores the replicated counters, so they are combined with max() instead of sum().
   const replicated = (metric: string) => `max(sum by (instance) (rate(${metric}[${range}])))`;
   const local = (metric: string) => `sum(rate(${metric}[${range}]))`;
+  // PromQL warns about the rate of a metric whose name is not that of a counter.
+  const growth = (gauge: string) => `clamp_min(deriv(${gauge}[${range}]), 0)`;
   const charts = $derived([
-    { title: m.writes, queries: [{ label: m.logEntries, query: `sum(max by (group) (rate(diwan_raft_applied_index[${range}])))` }] },
+    { title: m.writes, queries: [{ label: m.logEntries, query: `sum(max by (group) (${growth("diwan_raft_applied_index")}))` }] },
     {
       title: m.messages,
       queries: [

@@ -32,8 +32,9 @@ pub(super) fn describe_request(method: &str, request: &str) -> Option<AuditActio
         let is_set = |name| parameters.get(name).is_some_and(|flag| flag == "true");
         let admin_path = pattern.strip_prefix("/config/v1/").unwrap_or_default();
         let is_transfer = admin_path.contains("import") || admin_path.ends_with("/clone");
-        let can_be_proposed =
-            admin_path.starts_with("items/") || admin_path.starts_with("namespaces/");
+        let can_be_proposed = ["items/", "namespaces/", "ai-services/"]
+            .iter()
+            .any(|area| admin_path.starts_with(area));
 
         let [en_prefix, zh_prefix] = if is_transfer && is_set("dry_run") {
             ["Dry run: ", "试运行："]

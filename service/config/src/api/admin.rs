@@ -1,11 +1,13 @@
 //! The admin API for configuration items.
 
+mod ai;
 mod import;
 mod import_accounts;
 mod listeners;
 mod namespaces;
 mod proposals;
 mod releases;
+mod secrets;
 mod transfer;
 
 use axum::extract::DefaultBodyLimit;
@@ -21,7 +23,7 @@ use diwan_wire_admin::{ApiError, ErrorCode, ListQuery, Reason, Revision, SortOrd
 
 use super::namespaces::is_description;
 use super::users::stored_namespace;
-use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration, FormatCheck};
+use super::{ADMIN_BODY_BYTES_MAX, ChangeError, Configuration, FormatCheck, SecretError};
 use crate::format::{FormatError, find_warning};
 use crate::state::{
     About, Audience, Command, Item, KeptMetadata, Key, KeyError, Publish, Rejection, Release,
@@ -65,6 +67,17 @@ impl Configuration {
             .bind(routes::LIST_PROPOSALS, proposals::list_proposals)
             .bind(routes::READ_PROPOSAL, proposals::read_proposal)
             .bind(routes::DECIDE_PROPOSAL, proposals::decide_proposal)
+            .bind(routes::CREATE_PROPOSAL, proposals::create_proposal)
+            .bind(routes::COMMENT_ON_PROPOSAL, proposals::comment_on_proposal)
+            .bind(routes::ENABLE_SECRETS, secrets::enable_secrets)
+            .bind(routes::DISABLE_SECRETS, secrets::disable_secrets)
+            .bind(routes::LIST_SECRETS, secrets::list_secrets)
+            .bind(routes::PUT_SECRET, secrets::put_secret)
+            .bind(routes::REMOVE_SECRET, secrets::remove_secret)
+            .bind(routes::ROTATE_SECRET_KEY, secrets::rotate_key)
+            .bind(routes::LIST_AI_SERVICES, ai::list_ai_services)
+            .bind(routes::READ_AI_SERVICE, ai::read_ai_service)
+            .bind(routes::REMOVE_AI_SERVICE, ai::remove_ai_service)
             .bind(routes::CLONE_ITEMS, transfer::clone_items)
             .bind(routes::IMPORT_ITEMS, transfer::import_items)
             .bind(routes::IMPORT_CONFIGS, import::import_configs)
@@ -88,15 +101,9 @@ impl Configuration {
 }
 
 /// Adds the effects of the parameters `expected_version` and `propose` to a command.
-fn with_request_options(call: &ApiRequest, mut command: Command) -> Result<Command, ApiError> {
+fn with_request_options(call: &ApiRequest, command: Command) -> Result<Command, ApiError> {
     let VersionQuery { expected_version } = call.query()?;
-    if let Some(version) = expected_version {
-        command = Command::If {
-            version,
-            command: command.into(),
-        };
-    }
-    proposals::propose_if_requested(call, command)
+    proposals::propose_if_requested(call, command.expecting(expected_version))
 }
 
 impl From<KeyError> for ApiError {
@@ -112,7 +119,11 @@ impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
         let code = match error {
             ChangeError::Refused(Rejection::NotFound(_)) => ErrorCode::NotFound,
-            ChangeError::Form(_) | ChangeError::TooLarge => ErrorCode::InvalidRequest,
+            ChangeError::Secret(SecretError::MissingKey { .. }) => ErrorCode::Conflict,
+            ChangeError::Form(_)
+            | ChangeError::Secret(_)
+            | ChangeError::TooLarge
+            | ChangeError::BatchTooLarge => ErrorCode::InvalidRequest,
             ChangeError::Denied(_) => ErrorCode::Forbidden,
             ChangeError::Refused(_) => ErrorCode::Conflict,
             ChangeError::NotUpgraded => ErrorCode::NotUpgraded,
@@ -235,6 +246,11 @@ fn key_from_path(call: &ApiRequest) -> Result<Key, KeyError> {
         call.path_parameter("group"),
         call.path_parameter("data_id"),
     )
+}
+
+/// Returns the stored ID of the namespace in the request's path.
+fn namespace_from_path(call: &ApiRequest) -> Result<String, KeyError> {
+    Ok(Key::new(call.path_parameter("namespace"), "group", "id")?.namespace)
 }
 
 /// Returns the key in the request's path, if the caller may change that configuration.
@@ -391,12 +407,13 @@ async fn read_item(configuration: Configuration, call: ApiRequest) -> Reply<Conf
     Ok(Json(describe_item(&key, &item, true)))
 }
 
-async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<PublishResponse> {
-    let key = writable_key(&call)?;
-    let request: PublishRequest = call.json()?;
+fn parse_publish(
+    call: &ApiRequest,
+    key: Key,
+    request: PublishRequest,
+) -> Result<Publish, ApiError> {
     let audience = request.audience.map(parse_audience).transpose()?;
-
-    let mut publish = Publish {
+    Ok(Publish {
         key,
         kept: KeptMetadata {
             tags: request.tags.is_none(),
@@ -411,12 +428,16 @@ async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<P
             description: request.description.unwrap_or_default(),
             application: request.application.unwrap_or_default(),
             encrypted_data_key: request.encrypted_data_key.unwrap_or_default(),
-            author: resolve_author(&call, request.author)?,
+            author: resolve_author(call, request.author)?,
         },
         expected_md5: request.expected_md5,
         gray: audience.map(|audience| (ROLLOUT_GRAY_NAME.to_owned(), audience)),
         content: request.content.into(),
-    };
+    })
+}
+
+async fn publish_item(configuration: Configuration, call: ApiRequest) -> Reply<PublishResponse> {
+    let mut publish = parse_publish(&call, writable_key(&call)?, call.json()?)?;
 
     // The warning depends on the metadata that the release keeps.
     let item = configuration.item(&call.extension::<Principal>()?.read(publish.key.clone())?);

@@ -4,6 +4,7 @@
 //! Source:
 //! apolloconfig/apollo:apollo-configservice/src/main/java/com/ctrip/framework/apollo/configservice/controller
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use super::rejections::count_rejections;
-use super::{ClientValue, Configuration, SharedConfiguration, UnconfirmedRead};
+use super::secrets::Recipient;
+use super::{ClientValue, Configuration, SecretError, SharedConfiguration, UnconfirmedRead};
 use crate::state::{Client, Key, Release};
 
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -217,7 +219,7 @@ fn resolve_releases(
     let mut resolved = Vec::new();
     for key in keys {
         if namespace_with_release != Some(&key.namespace) {
-            let release = configuration.release(key, client);
+            let release = configuration.stored_release(key, client);
             namespace_with_release = release
                 .is_some()
                 .then_some(&*key.namespace)
@@ -285,6 +287,8 @@ enum ReadError {
     Unauthorized(#[from] AuthError),
     #[error(transparent)]
     Unconfirmed(#[from] UnconfirmedRead),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
 }
 
 impl IntoResponse for ReadError {
@@ -292,6 +296,7 @@ impl IntoResponse for ReadError {
         match self {
             Self::Unauthorized(_) => (StatusCode::UNAUTHORIZED, self.to_string()).into_response(),
             Self::Unconfirmed(error) => error.into_response(),
+            Self::Secret(error) => super::open_api::rejection_response(error.into()),
         }
     }
 }
@@ -330,6 +335,15 @@ async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNames
         .await?
         .unwrap_or_else(lookup);
 
+    let recipient = Recipient::Apollo(resolver.caller.name().unwrap_or_default());
+    let mut releases = Vec::new();
+    for (key, release) in &resolved {
+        if let Some(stored) = release {
+            let served = configuration.replace_secrets(recipient, key, Cow::Borrowed(stored))?;
+            releases.push(served.into_owned());
+        }
+    }
+
     let client_md5s = resolved
         .iter()
         .map(|(key, release)| (Key::clone(key), Some(md5_or_empty(release.as_ref()))));
@@ -337,10 +351,6 @@ async fn resolve_namespace(request: &ReadRequest) -> Result<Option<ResolvedNames
         .polling_clients
         .record_request(&client, client_md5s.collect());
 
-    let releases: Vec<Release> = resolved
-        .into_iter()
-        .filter_map(|(_, release)| release)
-        .collect();
     let values = to_apollo_values(namespace, &releases);
     Ok((!releases.is_empty()).then_some(ResolvedNamespace { releases, values }))
 }

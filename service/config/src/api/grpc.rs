@@ -14,12 +14,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use diwan_core_auth::Principal;
+use diwan_core_auth::{Principal, random_bytes};
 use diwan_core_net::Listener;
 use diwan_core_net::admission::CLIENT_CONNECTIONS;
 use diwan_wire_admin::instances::InstanceConnection;
 use diwan_wire_nacos::{
-    Code, Failure, Payload, Request, RequestError, push_payload, response_payload,
+    Code, Failure, FuzzyKind, Payload, Request, RequestError, push_payload, response_payload,
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Map, Value, json};
@@ -30,6 +30,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
+use super::fuzzy::FuzzyTasks;
 use super::grpc_transport::{RequestBody, serve_connection};
 use super::lanes::client_identity;
 use super::payloads::PayloadReader;
@@ -91,6 +92,8 @@ impl Connection {
 
 /// State of a client's open stream: the client's identity and the channel for pushes.
 pub struct Session {
+    /// A random ID, which is unique in the cluster.
+    pub(super) id: u64,
     /// The client's address, application name and labels.
     pub client: Client,
     /// Name and version of the client library, such as `Nacos-Java-Client:v2.4.2`.
@@ -100,6 +103,7 @@ pub struct Session {
     /// Channel for the requests that the server pushes to the client.
     pub pushes: mpsc::Sender<Result<Payload, Status>>,
     pub(super) watcher: Watcher,
+    pub(super) fuzzy_tasks: Mutex<FuzzyTasks>,
     next_push_id: AtomicU64,
     pending_responses: Mutex<PendingResponses>,
 }
@@ -115,6 +119,8 @@ impl Session {
         watcher: Watcher,
     ) -> Self {
         Self {
+            id: u64::from_le_bytes(random_bytes()),
+            fuzzy_tasks: Mutex::default(),
             identity: Arc::new(client_identity(&client)),
             client,
             client_version,
@@ -300,6 +306,8 @@ impl GrpcService {
                 | Request::ConfigPublish(_)
                 | Request::ConfigRemove(_)
                 | Request::ConfigListen(_)
+                | Request::FuzzyWatch(FuzzyKind::Config, _)
+                | Request::Lock(_)
         ) {
             configuration.gate.check_configurations()?;
         }
@@ -324,6 +332,17 @@ impl GrpcService {
             }
             Request::ConfigListen(listen) => {
                 nacos::update_listeners(configuration, caller, session, listen).await
+            }
+            Request::FuzzyWatch(kind, watch) => {
+                Box::pin(configuration.handle_fuzzy_watch(caller, connection, (kind, watch))).await
+            }
+            Request::Lock(lock) => {
+                Box::pin(configuration.handle_lock_request(caller, session, lock)).await
+            }
+            Request::Ai(request) => {
+                let naming = self.naming.as_deref();
+                Box::pin(configuration.handle_ai_request(caller, (connection, naming), request))
+                    .await
             }
             // All other requests belong to the naming service, which shares the connection.
             naming_request => match &self.naming {

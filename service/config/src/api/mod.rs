@@ -2,16 +2,21 @@
 //! `/config/v1`.
 
 mod admin;
+mod ai;
+mod announcements;
 mod apollo;
 mod availability;
 mod connections;
 pub mod export_format;
+mod fuzzy;
 mod grants;
 mod grpc;
 mod grpc_transport;
+mod keyring;
 mod lanes;
 mod listened_keys;
 mod load;
+mod locks;
 mod login;
 mod members;
 mod message_cache;
@@ -24,6 +29,7 @@ mod payloads;
 mod polling_clients;
 mod reads;
 mod rejections;
+mod secrets;
 mod spellings;
 mod store;
 mod users;
@@ -34,18 +40,20 @@ use std::sync::{Arc, OnceLock};
 
 use connections::ConnectionTable;
 use diwan_core_auth::{Authenticator, Denied};
-use diwan_service_role::LocalRouting;
+use diwan_service_role::{LocalRegistry, LocalRouting, RegistryService};
 use diwan_storage_service_host::{OnChange, Options, SubmitError};
+use diwan_wire_nacos::{Code, Failure};
 use members::MemberCache;
 use message_cache::MessageCache;
 use pacer::NotificationPacer;
 use polling_clients::PollingClients;
 use store::{ConfigStore, FormatCheck};
-use tokio::sync::watch as signal;
+use tokio::sync::{SetOnce, watch as signal};
 
 pub use apollo::apollo_router;
 pub use grpc::{Connection, NamingHandler, serve_grpc, serve_streams};
 
+pub(crate) use keyring::Keyring;
 pub use login::{forbidden_failure, with_login};
 pub use members::Endpoints;
 pub use namespaces::NAMESPACES_GROUP;
@@ -54,6 +62,7 @@ pub(crate) use open_api::FILE_BYTES_MAX;
 pub use open_api::{nacos_console_probes, nacos_public_router, nacos_router};
 pub use reads::UnconfirmedRead;
 pub use rejections::Rejections;
+pub use secrets::SecretError;
 pub use users::PASSWORD_BYTES_MIN;
 pub use watch::{ClientValue, Watcher, Watchers, WatchingClient};
 
@@ -69,6 +78,9 @@ pub const NACOS_BODY_BYTES_MAX: usize = 4 * CONTENT_BYTES_MAX;
 /// Maximum body size of an admin API request, in bytes. JSON escapes can make a value six times as
 /// long.
 pub const ADMIN_BODY_BYTES_MAX: usize = 8 * CONTENT_BYTES_MAX;
+
+pub(crate) const NO_REGISTRY_MESSAGE: &str =
+    "the service registry on this node is disabled or still starting";
 
 /// Error from changing a configuration. After some of these errors, the change may still have been
 /// committed.
@@ -96,6 +108,12 @@ pub enum ChangeError {
     /// The caller lacks permission for the change.
     #[error(transparent)]
     Denied(#[from] Denied),
+    /// Clients could not receive the content with the values of its secrets.
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    /// The changes of a batch do not fit into one log entry.
+    #[error("the changes together exceed {} bytes", store::ENTRY_BYTES_MAX)]
+    BatchTooLarge,
     /// The cluster has a node that runs an earlier Diwan release and could not apply the change.
     #[error("this operation is available once all nodes of the cluster are upgraded")]
     NotUpgraded,
@@ -120,6 +138,11 @@ pub struct Configuration {
     on_change: Arc<OnceLock<OnChange>>,
     gate: availability::AvailabilityGate,
     routing: Arc<LocalRouting>,
+    registry: Arc<LocalRegistry>,
+    secret_keys: Arc<secrets::SecretKeys>,
+    announcer: Arc<SetOnce<announcements::Announcer>>,
+    /// The names for fuzzy watches, by kind.
+    name_indexes: Arc<[fuzzy::NameIndex; 2]>,
     /// Set to true when this node shuts down, which redirects its clients to other nodes.
     stopping: signal::Sender<bool>,
 }
@@ -134,9 +157,18 @@ impl Configuration {
     ) -> Self {
         let watchers = Watchers::default();
         let notified_watchers = watchers.clone();
+        let announcer = Arc::new(SetOnce::new());
+        let awaited_announcer = announcer.clone();
         let host = diwan_storage_service_host::start(
             options,
-            |_, ()| {},
+            move |host, announcement| {
+                let announcer = awaited_announcer.clone();
+                diwan_core_cold::spawn(announcements::send_announcement(
+                    announcer,
+                    host.clone(),
+                    announcement,
+                ));
+            },
             move |key| notified_watchers.notify_changed(&key),
         );
 
@@ -156,8 +188,23 @@ impl Configuration {
             on_change: Arc::default(),
             gate: availability::AvailabilityGate::default(),
             routing: Arc::default(),
+            registry: Arc::default(),
+            secret_keys: Arc::default(),
+            announcer,
+            name_indexes: Arc::default(),
             stopping: signal::Sender::new(false),
         }
+    }
+
+    /// Gives the service the registry that has the services and the endpoints of MCP servers.
+    #[must_use]
+    pub(crate) fn with_registry(self, registry: Arc<LocalRegistry>) -> Self {
+        Self { registry, ..self }
+    }
+
+    fn registry(&self) -> Result<&dyn RegistryService, Failure> {
+        let missing = || Failure::new(Code::ServerError, NO_REGISTRY_MESSAGE);
+        Ok(&**self.registry.service.get().ok_or_else(missing)?)
     }
 
     /// Registers the callback that is invoked when a gRPC client publishes or removes a

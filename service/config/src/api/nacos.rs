@@ -18,7 +18,9 @@ use tonic::Status;
 use super::grpc::{Connection, Session};
 use super::listened_keys::ListenedKeys;
 use super::login::forbidden_failure;
-use super::{ChangeError, ClientValue, Configuration, FormatCheck, Labels, SharedConfiguration};
+use super::{
+    ChangeError, ClientValue, Configuration, FormatCheck, Labels, SecretError, SharedConfiguration,
+};
 use crate::state::{About, Audience, Client, Command, KeptMetadata, Key, Publish, Rejection};
 
 /// Maximum number of configurations that one connection may watch. The Nacos Java client watches up
@@ -79,7 +81,13 @@ pub(super) async fn start_session(
     // Older clients send no ability table. They do not support this acknowledgement and do not wait
     // for it.
     if setup.ability_table.is_some() {
-        let abilities = json!({ "abilityTable": { "supportPersistentInstanceByGrpc": true } });
+        let abilities = json!({ "abilityTable": {
+            "supportPersistentInstanceByGrpc": true,
+            "fuzzyWatch": true,
+            "lock": true,
+            "mcp": true,
+            "agent": true,
+        } });
         let _ = pushes
             .send(Ok(push_payload("SetupAckRequest", push_id, abilities)))
             .await;
@@ -98,6 +106,9 @@ pub(super) fn response_class(request: &Request) -> &'static str {
         Request::Subscribe(_) => "SubscribeServiceResponse",
         Request::ServiceQuery(_) => "QueryServiceResponse",
         Request::ServiceList(_) => "ServiceListResponse",
+        Request::FuzzyWatch(kind, _) => kind.response_class(),
+        Request::Lock(_) => "LockOperationResponse",
+        Request::Ai(request) => super::ai::response_class(request),
         _ => "ErrorResponse",
     }
 }
@@ -114,6 +125,7 @@ pub(super) fn describe_change(request: &Request) -> Option<String> {
         Request::ConfigRemove(change) => {
             describe("remove", &change.tenant, &change.group, &change.data_id)
         }
+        Request::Ai(request) => super::ai::describe_release(request),
         _ => None,
     }
 }
@@ -200,8 +212,9 @@ pub(super) async fn query_config(
 
     let client = client_with_tag(session, tag);
     let release = configuration
-        .find(|| configuration.release(&key, &client))
-        .await?;
+        .find(|| configuration.served_release(caller, &key, &client))
+        .await?
+        .transpose()?;
 
     session
         .watcher
@@ -225,7 +238,7 @@ pub(super) async fn query_config(
     };
 
     Ok(match revision {
-        // A value that is derived from the lanes has no revision to use as a cache key.
+        // A value that has secrets or is derived from the lanes has no revision to use as a cache key.
         0 => encode(),
         _ => configuration
             .message_cache
@@ -238,8 +251,11 @@ impl From<ChangeError> for Failure {
         let code = match &error {
             ChangeError::Refused(Rejection::Changed(_)) => Code::Conflict,
             ChangeError::Refused(Rejection::Protected(_)) => Code::Forbidden,
-            ChangeError::Refused(_) | ChangeError::Form(_) => Code::BadParameter,
-            ChangeError::TooLarge => Code::TooLarge,
+            ChangeError::Secret(SecretError::MissingKey { .. }) => Code::ServerError,
+            ChangeError::Refused(_) | ChangeError::Form(_) | ChangeError::Secret(_) => {
+                Code::BadParameter
+            }
+            ChangeError::TooLarge | ChangeError::BatchTooLarge => Code::TooLarge,
             ChangeError::Denied(_) => Code::Forbidden,
             ChangeError::Log(_) | ChangeError::Behind | ChangeError::NotUpgraded => {
                 Code::ServerError
@@ -441,7 +457,7 @@ pub(super) async fn update_listeners(
         .map(|(key, context)| (key, &*context.md5))
         .collect();
     let outdated = configuration
-        .check_outdated(&session.client, &client_md5s)
+        .check_outdated((caller, &session.client), &client_md5s)
         .await?;
 
     let mut changed = Vec::new();
@@ -498,7 +514,10 @@ pub(super) async fn push_change_notifications(
         configuration.pacer.wait_for_send_time().await;
         for (key, client_value) in changed {
             // The change does not affect this client, for example a gray release for other clients.
-            if configuration.md5(&key, &session.client) == client_value.md5 {
+            // With secrets, only the client's next request shows which values it may have.
+            if configuration.md5(&key, &session.client) == client_value.md5
+                && configuration.secrets_enabled_in(&key.namespace).is_none()
+            {
                 continue;
             }
 

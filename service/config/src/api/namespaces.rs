@@ -53,11 +53,7 @@ pub(super) fn publish_json_command(
 impl Configuration {
     /// Returns the description of every explicitly created namespace with its version, by ID.
     pub(super) fn namespace_descriptions(&self) -> BTreeMap<String, (NamespaceDescription, u64)> {
-        let before_first = Key {
-            namespace: String::new(),
-            group: NAMESPACES_GROUP.to_owned(),
-            data_id: String::new(),
-        };
+        let before_first = Key::start_of("", NAMESPACES_GROUP);
 
         let unrestricted = Principal::unrestricted();
         let items = self.scan_after(&unrestricted, Some(before_first));

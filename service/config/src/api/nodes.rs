@@ -33,6 +33,10 @@ pub(super) enum NodeQuery {
     Redirect(Vec<Redirection>),
     /// Returns the metrics of the node's clients at this IP address, for an optional configuration.
     ClientMetrics(String, Option<String>),
+    /// Returns the IDs of the keys in the node's file.
+    SecretKeys,
+    /// Returns whether the session with this ID is connected to the node.
+    HasSession(u64),
 }
 
 /// This node's identity in the cluster and its transport to the other nodes.
@@ -140,7 +144,7 @@ impl Configuration {
                 ip: watcher.client.ip,
                 application: watcher.client.application,
                 labels: watcher.client.labels,
-                md5: watcher.md5,
+                md5: self.listed_md5(key, watcher.md5),
                 age_ms: None,
             });
 
@@ -149,7 +153,7 @@ impl Configuration {
             ip: client.ip,
             application: client.application,
             labels: client.labels,
-            md5,
+            md5: self.listed_md5(key, md5),
             age_ms: Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
         });
 
@@ -171,6 +175,12 @@ impl Configuration {
             NodeQuery::Endpoints if self.gate.check_configurations().is_err() => return None,
             NodeQuery::Endpoints => serde_json::to_vec(&self.nodes.as_ref()?.endpoints),
             NodeQuery::WatchedBy(ip) => serde_json::to_vec(&self.locally_watched_by(&ip)),
+            NodeQuery::SecretKeys => {
+                // A file that cannot be read is logged, and leaves the previous keys in use.
+                let _ = self.reload_keys();
+                serde_json::to_vec(&Vec::from_iter(self.keyring().ids()))
+            }
+            NodeQuery::HasSession(id) => serde_json::to_vec(&self.has_local_session(id)),
             NodeQuery::Load => serde_json::to_vec(&self.local_load()),
             NodeQuery::Redirect(redirections) => {
                 serde_json::to_vec(&self.apply_local_redirection(&redirections))
@@ -195,11 +205,12 @@ impl Configuration {
     }
 
     fn locally_watched_by(&self, ip: &str) -> Vec<(Key, String)> {
-        [
-            self.watchers().watched_by(ip),
-            self.polling_clients.watched_by(ip),
-        ]
-        .concat()
+        let mut watched = self.watchers().watched_by(ip);
+        watched.extend(self.polling_clients.watched_by(ip));
+        for (key, md5) in &mut watched {
+            *md5 = self.listed_md5(key, std::mem::take(md5));
+        }
+        watched
     }
 
     /// Returns the configurations that the clients at `ip` watch on any node that responds, with

@@ -11,10 +11,11 @@
 
 use std::time::Duration;
 
-use diwan_core_auth::Readable;
+use diwan_core_auth::{Principal, Readable};
 use diwan_wire_nacos::{Code, Failure};
 
 use super::Configuration;
+use super::secrets::Recipient;
 use crate::state::{Client, Key};
 
 /// Maximum wait for the leader to confirm a read. It is long enough for an election and shorter
@@ -76,13 +77,13 @@ impl Configuration {
     /// Waits for the leader at most once.
     pub(super) async fn check_outdated(
         &self,
-        client: &Client,
+        (caller, client): (&Principal, &Client),
         client_values: &[(&Readable<Key>, &str)],
     ) -> Result<Vec<bool>, UnconfirmedRead> {
         let compare = || -> Vec<_> {
             let comparisons = client_values
                 .iter()
-                .map(|(key, md5)| self.compare_md5(key, client, md5));
+                .map(|(key, md5)| self.compare_md5(key, (caller, client), md5));
             comparisons.collect()
         };
 
@@ -106,10 +107,23 @@ impl Configuration {
             .collect())
     }
 
-    fn compare_md5(&self, key: &Readable<Key>, client: &Client, client_md5: &str) -> Comparison {
+    fn compare_md5(
+        &self,
+        key: &Readable<Key>,
+        (caller, client): (&Principal, &Client),
+        client_md5: &str,
+    ) -> Comparison {
         let item = self.item(key);
         let mut releases = item.iter().flat_map(|item| item.releases());
-        match self.effective_release(key, item.as_deref(), client) {
+        let served = self
+            .effective_release(key, item.as_deref(), client)
+            .map(|stored| self.replace_secrets(Recipient::Nacos(caller), key, stored));
+        // A client that cannot fetch a change would ask again without a pause.
+        let Ok(served) = served.transpose() else {
+            return Comparison::Current;
+        };
+
+        match served {
             None if client_md5.is_empty() => Comparison::Current,
             None => Comparison::Missing,
             Some(current) if current.md5 == client_md5 => Comparison::Current,

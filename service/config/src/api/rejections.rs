@@ -73,9 +73,13 @@ impl Rejections {
             Code::Unregistered => &self.unregistered,
             Code::Forbidden => &self.forbidden,
             Code::TooLarge => &self.too_large,
-            Code::TooMany => &self.too_many_keys,
+            Code::TooMany | Code::TooManyPatterns => &self.too_many_keys,
             // The request itself was valid, so these failures are not counted as rejections.
-            Code::NotFound | Code::Conflict | Code::ServerError | Code::Unavailable => return,
+            Code::NotFound
+            | Code::NoResource
+            | Code::Conflict
+            | Code::ServerError
+            | Code::Unavailable => return,
         };
         counter.fetch_add(1, Relaxed);
     }

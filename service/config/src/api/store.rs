@@ -11,17 +11,20 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_core_auth::{BoxFuture, Principal, Readable, StoreError, UserChange, UserStore, Users};
+use diwan_core_auth::{
+    BoxFuture, Denied, Principal, Readable, StoreError, UserChange, UserStore, Users,
+};
 use diwan_storage_archive::Record;
 use diwan_storage_service_host::Host;
 use tokio::time::{Instant, timeout_at};
 use tracing::Level;
 
-use super::{CONTENT_BYTES_MAX, ChangeError, Configuration};
+use super::secrets::Recipient;
+use super::{CONTENT_BYTES_MAX, ChangeError, Configuration, SecretError};
 use crate::format::{FormatError, check_syntax, find_warning};
 use crate::state::{
-    About, Approvals, Client, Command, CommandResult, Configs, Item, Key, Publish, RELEASES_KEPT,
-    Rejection, Release,
+    About, Approvals, Client, Command, CommandResult, Configs, Item, Key, LockChange, LockHolder,
+    Proposal, Publish, RELEASES_KEPT, Rejection, Release, Secrets, has_placeholder,
 };
 
 /// Maximum time that a change waits for a leader. The same timeout then applies to waiting for this
@@ -46,17 +49,7 @@ pub(super) struct CheckedCommand(Command);
 impl CheckedCommand {
     /// Returns an upper bound of the command's size in the log.
     pub(super) fn size_bytes(&self) -> usize {
-        let content_bytes = match self.0.innermost() {
-            Command::Publish(publish) => publish.content.len(),
-            Command::Import(import) => {
-                let sizes = import
-                    .releases
-                    .iter()
-                    .map(|release| release.content.len() + 8);
-                sizes.sum()
-            }
-            _ => 0,
-        };
+        let content_bytes: usize = self.0.contents().iter().map(|it| it.len() + 8).sum();
         content_bytes + 16 + serde_json::to_vec(&self.0).map_or(0, |json| json.len())
     }
 }
@@ -92,6 +85,19 @@ impl ConfigStore {
     /// Fails unless every node can apply `command`, apart from its condition.
     async fn require_support(&self, command: &Command) -> Result<(), ChangeError> {
         let is_supported: fn(&Configs) -> bool = match (command, command.innermost()) {
+            (Command::Propose { reason: text, .. } | Command::Decide { comment: text, .. }, _)
+                if !text.is_empty() =>
+            {
+                Configs::supports_batches
+            }
+            (
+                _,
+                Command::Batch(_)
+                | Command::Register(_)
+                | Command::Comment { .. }
+                | Command::Secret { .. }
+                | Command::Lock { .. },
+            ) => Configs::supports_batches,
             (Command::Protect { .. } | Command::Propose { .. } | Command::Decide { .. }, _) => {
                 Configs::supports_approvals
             }
@@ -173,6 +179,23 @@ impl UserStore for ConfigStore {
     }
 }
 
+/// Checks that `caller` may decide on a proposal or comment on it. That takes a right on each of
+/// its configurations, except for the author's withdrawal.
+fn authorize_review(
+    caller: &Principal,
+    proposal: &Proposal,
+    review: &Command,
+) -> Result<(), Denied> {
+    let is_author = caller.name() == Some(&proposal.author);
+    proposal.changes().try_for_each(|change| match review {
+        Command::Decide {
+            is_approved: false, ..
+        } if is_author => Ok(()),
+        Command::Comment { .. } if caller.write(&change.key).is_ok() => Ok(()),
+        _ => caller.approve(&change.key),
+    })
+}
+
 impl Configuration {
     /// Commits a change for `caller` and waits until this node has applied it. Returns its revision.
     /// # Errors
@@ -196,6 +219,28 @@ impl Configuration {
     ) -> Result<CheckedCommand, ChangeError> {
         self.authorize(caller, &command)?;
 
+        if let Command::Batch(changes) | Command::Register(changes) = command.innermost_mut() {
+            for change in changes {
+                self.complete_change(caller, change, format_check)?;
+            }
+            let checked = CheckedCommand(command);
+            if checked.size_bytes() > ENTRY_BYTES_MAX {
+                return Err(ChangeError::BatchTooLarge);
+            }
+            return Ok(checked);
+        }
+
+        self.complete_change(caller, command.innermost_mut(), format_check)?;
+        Ok(CheckedCommand(command))
+    }
+
+    /// Validates the content of a single command, and fills in the metadata that it keeps.
+    fn complete_change(
+        &self,
+        caller: &Principal,
+        command: &mut Command,
+        format_check: FormatCheck,
+    ) -> Result<(), ChangeError> {
         match command.innermost_mut() {
             Command::Publish(publish) => {
                 let item = self.store.0.state().lock().item(&publish.key).cloned();
@@ -219,35 +264,46 @@ impl Configuration {
                     return Err(ChangeError::TooLarge);
                 }
             }
+            // A secret may have changed since the proposal.
+            Command::Decide {
+                id,
+                is_approved: true,
+                ..
+            } => {
+                let approvals = self.approvals();
+                for change in approvals
+                    .proposals
+                    .get(id)
+                    .iter()
+                    .flat_map(|it| it.changes())
+                {
+                    self.check_secret_use(caller, &change.command())?;
+                }
+            }
             _ => {}
         }
 
-        Ok(CheckedCommand(command))
+        Ok(self.check_secret_use(caller, command)?)
     }
 
     fn authorize(&self, caller: &Principal, command: &Command) -> Result<(), ChangeError> {
         let configs = self.store.0.state().lock();
-        if let Command::Decide {
-            id, is_approved, ..
-        } = command.innermost()
-        {
-            let author = configs
-                .approvals()
-                .proposals
-                .get(id)
-                .map(|proposal| &*proposal.author);
-            if *is_approved || author != caller.name() {
-                caller.approve(command)?;
-            }
-            return Ok(());
+        if let Command::Decide { id, .. } | Command::Comment { id, .. } = command.innermost() {
+            let missing = || Rejection::NotFound(format!("proposal {id}"));
+            let proposal = configs.approvals().proposals.get(id).ok_or_else(missing)?;
+            return Ok(authorize_review(caller, proposal, command.innermost())?);
         }
 
         if configs.is_self_description(command) {
-            caller.register(command)?;
+            for change in command.changes() {
+                caller.register(change)?;
+            }
             // The state learns the log's version only from a command, so the log decides.
             return Ok(());
         }
-        caller.write(command)?;
+        for change in command.changes() {
+            caller.write(change)?;
+        }
 
         // The state machine checks this too. Checking here lets a dry run predict it.
         Ok(configs.check_direct_change(command)?)
@@ -358,6 +414,26 @@ impl Configuration {
             return None;
         }
         find_warning(&about.kind, &key.data_id, content)
+            .or_else(|| self.find_unreplaced_placeholder(key, content))
+    }
+
+    /// Warns about a placeholder that stays as it is, if the cluster uses secrets elsewhere.
+    fn find_unreplaced_placeholder(&self, key: &Key, content: &str) -> Option<FormatError> {
+        let secrets = self.secrets();
+        let is_unused = secrets.enabled.is_empty() && !secrets.covers(&key.namespace);
+        if is_unused || secrets.enabled.contains(&key.namespace) {
+            return None;
+        }
+
+        Some(FormatError {
+            kind: "placeholder".to_owned(),
+            line: content.lines().position(has_placeholder)? + 1,
+            column: 1,
+            why: format!(
+                "the namespace {} does not enable secrets",
+                key.namespace_id()
+            ),
+        })
     }
 
     /// Returns the first stored key that is not less than `key`. It reveals a name but no value, so
@@ -434,14 +510,28 @@ impl Configuration {
         self.store.0.state().lock().item(key).cloned()
     }
 
-    /// Returns the release that a client receives.
-    pub fn release(&self, key: &Readable<Key>, client: &Client) -> Option<Release> {
+    /// Returns the release that applies to a client, with the placeholders of its secrets.
+    pub(super) fn stored_release(&self, key: &Readable<Key>, client: &Client) -> Option<Release> {
         let item = self.item(key);
         let release = self.effective_release(key, item.as_deref(), client);
         release.map(Cow::into_owned)
     }
 
-    /// Returns the MD5 of the release that a client receives, or an empty string without one.
+    /// Returns the release that a Nacos client receives.
+    pub(super) fn served_release(
+        &self,
+        caller: &Principal,
+        key: &Readable<Key>,
+        client: &Client,
+    ) -> Option<Result<Release, SecretError>> {
+        let stored = Cow::Owned(self.stored_release(key, client)?);
+        Some(
+            self.replace_secrets(Recipient::Nacos(caller), key, stored)
+                .map(Cow::into_owned),
+        )
+    }
+
+    /// Returns the MD5 of [`Self::stored_release`], or an empty string without one.
     pub fn md5(&self, key: &Readable<Key>, client: &Client) -> String {
         let item = self.item(key);
         let release = self.effective_release(key, item.as_deref(), client);
@@ -483,6 +573,41 @@ impl Configuration {
         });
 
         chunks.flatten().filter(|(key, _)| caller.may_read(key))
+    }
+
+    /// Like [`Self::scan`], for one namespace.
+    pub(super) fn scan_namespace(
+        &self,
+        caller: &Principal,
+        namespace: &str,
+    ) -> impl Iterator<Item = (Key, Arc<Item>)> {
+        self.scan_after(caller, Some(Key::start_of(namespace, "")))
+            .take_while(move |(key, _)| key.namespace == namespace)
+    }
+
+    /// Returns the encrypted secrets.
+    pub(super) fn secrets(&self) -> Arc<Secrets> {
+        self.store.0.state().lock().secrets().clone()
+    }
+
+    /// Returns the encrypted secrets, if `namespace` enables them.
+    pub(super) fn secrets_enabled_in(&self, namespace: &str) -> Option<Arc<Secrets>> {
+        let configs = self.store.0.state().lock();
+        let secrets = configs.secrets();
+        secrets.enabled.contains(namespace).then(|| secrets.clone())
+    }
+
+    pub(super) fn lock_holder(&self, name: &str) -> Option<LockHolder> {
+        self.store.0.state().lock().lock_holder(name).cloned()
+    }
+
+    /// Locks belong to no namespace, so the caller of this function authorises the change.
+    pub(super) async fn change_lock(
+        &self,
+        name: String,
+        change: LockChange,
+    ) -> Result<u64, ChangeError> {
+        self.store.commit(Command::Lock { name, change }).await
     }
 
     /// Returns the protected namespaces and the proposals. A caller must authorise a proposal's key

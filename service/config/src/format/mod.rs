@@ -8,12 +8,15 @@
 
 mod json;
 mod spring;
+mod substitution;
 
 use std::collections::BTreeSet;
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
 use saphyr_parser::Parser;
+
+pub(crate) use substitution::{SubstitutionError, check_substitution};
 
 const YAML_SEPARATORS_MAX: usize = 100_000;
 /// Maximum nesting depth of YAML. SnakeYAML allows 50 by default.

@@ -44,6 +44,13 @@ impl ConfigService for LocalConfigService {
         Box::pin(async move { while !self.0.wait_applied(revision + 1).await {} })
     }
 
+    fn value(&self, namespace: &str, group: &str, data_id: &str) -> Option<Arc<str>> {
+        let key = Principal::unrestricted()
+            .read(Key::new(namespace, group, data_id).ok()?)
+            .ok()?;
+        Some(self.0.item(&key)?.live.as_ref()?.content.clone())
+    }
+
     fn group(&self, namespace: &str, group: &str) -> Vec<ConfigValue> {
         let Ok(mut start) = Key::new(namespace, group, "any") else {
             return Vec::new();

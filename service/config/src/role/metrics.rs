@@ -29,6 +29,11 @@ pub(crate) fn collect_metrics(configuration: &Configuration, readings: &Readings
             "Number of clients that watch configurations on this node",
             configuration.watchers().count() as u64,
         ),
+        (
+            "unreadable_secrets",
+            "Number of secrets whose key this node lacks",
+            configuration.unreadable_secret_count() as u64,
+        ),
     ];
     readings.add_all("diwan_config_", metrics);
 

@@ -7,6 +7,7 @@ mod paths;
 mod users;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,9 @@ use diwan_storage_archive::Status;
 use diwan_storage_service_host::{Options, Service as _};
 use diwan_wire_admin::instances::InstanceConnection;
 
-use crate::api::{self, ClusterNodes, Configuration, Endpoints, NODE_CLASS, WATCHERS_CLASS};
+use crate::api::{
+    self, ClusterNodes, Configuration, Endpoints, Keyring, NODE_CLASS, WATCHERS_CLASS,
+};
 use crate::state::{Command, Configs};
 use paths::{NAMING_PATHS, body_rules, is_audited};
 
@@ -98,6 +101,8 @@ role_section! { config: Config {
     open: bool = false,
     /// reject JSON, YAML, TOML and XML values that do not parse
     validate_format | "check_forms": bool = true,
+    /// file with the keys that encrypt secrets, one per line; the first encrypts new values
+    secret_key_file: Option<PathBuf> = None,
 } }
 
 fn parse_role_config(text: &str) -> Result<Box<dyn Role>, ConfigError> {
@@ -144,6 +149,9 @@ impl Role for Config {
     }
 
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        if let Some(file) = &self.secret_key_file {
+            Keyring::read(file).map_err(RoleError::Config)?;
+        }
         let _ = storage.registry.nacos.set(self.nacos);
         storage
             .view
@@ -197,14 +205,21 @@ impl Config {
         warn_about_mapped_grpc_port(&node, self.nacos);
         let members = node.watch_members(GROUP).await;
         let voters = node.watch_voters(GROUP).await;
-        let configuration = Configuration::start(
+        let mut configuration = Configuration::start(
             options,
             self.validate_format,
             self.login
                 .then(|| users::authenticator_with_saved_users(&node)),
         )
         .with_availability(node.view.watch_availability(GROUP))
-        .with_routing(node.routing.clone());
+        .with_registry(node.registry.clone());
+        if let Some(file) = self.secret_key_file.clone() {
+            configuration = configuration
+                .with_key_file(file)
+                .map_err(RoleError::Config)?;
+        }
+        let configuration = configuration.with_routing(node.routing.clone());
+        configuration.announce_through(&node);
         configuration.on_change(node.ports.audit(grpc_address(self.nacos), "Nacos"));
 
         let configuration = configuration.with_nodes(ClusterNodes {
@@ -330,6 +345,15 @@ impl Running for Configuration {
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
         Box::pin(async { metrics::collect_metrics(self, readings) })
+    }
+
+    fn problems(&self) -> Vec<String> {
+        match self.unreadable_secret_count() {
+            0 => Vec::new(),
+            count => vec![format!(
+                "config.secret_key_file lacks the key of {count} of the secrets, so their configurations are not served"
+            )],
+        }
     }
 
     fn connections<'a>(&'a self, query: &'a ConnectionQuery) -> Task<'a, Vec<InstanceConnection>> {

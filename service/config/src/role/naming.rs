@@ -12,7 +12,7 @@ use diwan_service_role::{LocalRegistry, NacosConfirmedPush, NacosPeer, Task};
 use diwan_wire_nacos::{Code, Failure, Payload};
 use tower::ServiceExt as _;
 
-use crate::api::{Connection, NamingHandler};
+use crate::api::{Connection, NO_REGISTRY_MESSAGE, NamingHandler};
 
 /// Forwards naming requests that arrive over gRPC to the local registry.
 pub(crate) struct NamingForwarder(pub(crate) Arc<LocalRegistry>);
@@ -33,8 +33,6 @@ pub(crate) fn naming_routes(registry: Arc<LocalRegistry>) -> Router {
 
     Router::new().fallback(forward).with_state(registry)
 }
-
-const NO_REGISTRY_MESSAGE: &str = "the service registry on this node is disabled or still starting";
 
 /// The registry repeats a push after this time.
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(3);

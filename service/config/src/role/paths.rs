@@ -53,6 +53,7 @@ pub(super) fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
         "/nacos/v1/cs/configs" | "/nacos/v2/cs/config" | "/nacos/v3/admin/cs/config" => {
             api::NACOS_BODY_BYTES_MAX
         }
+        "/nacos/v3/admin/ai/mcp" | "/nacos/v3/admin/ai/a2a" => api::NACOS_BODY_BYTES_MAX,
         "/nacos/v1/cs/configs/listener" => LISTENER_BYTES_MAX,
         path if path.starts_with("/nacos/") => DEFAULT_BYTES_MAX,
         _ => return None,

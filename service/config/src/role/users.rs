@@ -73,6 +73,7 @@ impl Role for UsersOnly {
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
         storage.host(GROUP, Configs::default(), |node, options| async move {
             let configuration = Configuration::start(options, true, None);
+            configuration.announce_through(&node);
             load_users(&node, &configuration).await;
             Ok(RunningUsers(configuration))
         })

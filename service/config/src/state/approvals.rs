@@ -1,17 +1,18 @@
 //! Protected namespaces, in which one user proposes a change and another approves it.
 //!
 //! The state machine itself rejects every other change there, so no protocol can bypass this. The
-//! only exception is in [`super::self_description`].
+//! only exceptions are in [`super::self_description`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use diwan_core_auth::displayed_namespace;
-use diwan_storage_log::LogTime;
-use diwan_storage_service_host::{Context, Output, Service as _};
+use diwan_storage_service_host::{Context, Output};
 use serde::{Deserialize, Serialize};
 
-use super::{Command, CommandResult, Configs, Item, Key, Rejection};
+use super::{
+    Command, CommandResult, Comment, Configs, Decision, Key, Proposal, ProposedChange, Rejection,
+};
 
 /// Maximum number of one author's undecided proposals.
 const OPEN_PER_AUTHOR_MAX: usize = 200;
@@ -19,6 +20,7 @@ const OPEN_PER_AUTHOR_MAX: usize = 200;
 const OPEN_BYTES_PER_AUTHOR_MAX: usize = 32 << 20;
 /// Number of decided proposals that are kept, without their content.
 const DECIDED_KEPT: usize = 500;
+const COMMENTS_MAX: usize = 100;
 
 /// The protected namespaces and the proposals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,88 +30,16 @@ pub struct Approvals {
     pub protected: BTreeSet<String>,
     /// The proposals by ID, which is the revision at which they were made.
     pub proposals: BTreeMap<u64, Arc<Proposal>>,
+    /// The announcements that no leader has passed to the receivers yet.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unannounced: BTreeSet<Announcement>,
 }
 
-/// A change of one configuration that needs an approval.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proposal {
-    pub key: Key,
-    pub author: String,
-    /// Time of the proposal, in milliseconds since the Unix epoch.
-    pub at_ms: u64,
-    /// The revision of the configuration that the author has seen, or 0 for a new one.
-    base_revision: u64,
-    command: Command,
-    /// The content of a publish, which is not part of the command's JSON.
-    content: Arc<str>,
-    pub decision: Option<Decision>,
-}
-
-/// The approval or rejection of a [`Proposal`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Decision {
-    pub user: String,
-    /// Time of the decision, in milliseconds since the Unix epoch.
-    pub at_ms: u64,
-    pub is_approved: bool,
-}
-
-impl Proposal {
-    /// Returns the proposed command with its content.
-    pub fn command(&self) -> Command {
-        let mut command = self.command.clone();
-        for content in command.contents_mut() {
-            content.clone_from(&self.content);
-        }
-        command
-    }
-
-    /// Returns whether the configuration, which is now `item`, has changed since the proposal.
-    pub fn is_outdated(&self, item: Option<&Item>) -> bool {
-        item.map_or(0, |item| item.revision) != self.base_revision
-    }
-
-    /// Returns the configuration that an approval would make of `item`.
-    ///
-    /// # Errors
-    /// The command cannot be applied to `item`.
-    pub fn preview(&self, item: Option<Arc<Item>>) -> Result<Arc<Item>, Rejection> {
-        self.apply_to_copy(self.command(), item)
-    }
-
-    /// Like [`Self::preview`], but ignores the version that the author has seen.
-    ///
-    /// # Errors
-    /// The command cannot be applied to `item`.
-    pub fn preview_outdated(&self, item: Option<Arc<Item>>) -> Result<Arc<Item>, Rejection> {
-        let mut command = self.command().innermost().clone();
-        if let Command::Publish(publish) = &mut command {
-            publish.expected_md5 = None;
-        }
-        self.apply_to_copy(command, item)
-    }
-
-    fn apply_to_copy(
-        &self,
-        command: Command,
-        item: Option<Arc<Item>>,
-    ) -> Result<Arc<Item>, Rejection> {
-        let items = BTreeMap::from_iter(item.map(|item| (self.key.clone(), item)));
-        let mut copy = Configs {
-            items: Arc::new(items),
-            ..Configs::default()
-        };
-        let context = Context {
-            index: 0,
-            now: LogTime(0),
-            wall: None,
-            epoch: 0,
-            version: Configs::version(),
-        };
-
-        copy.execute(context, command, &mut Output::default())?;
-        Ok(copy.item(&self.key).cloned().unwrap_or_default())
-    }
+/// The notification about a new proposal, or about the decision on one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Announcement {
+    pub proposal: u64,
+    pub is_decision: bool,
 }
 
 impl Approvals {
@@ -121,13 +51,26 @@ impl Approvals {
         protected.any(|protected| displayed_namespace(protected).eq_ignore_ascii_case(namespace))
     }
 
+    fn open_by<'a>(&'a self, author: &'a str) -> impl Iterator<Item = (u64, &'a Proposal)> + Clone {
+        let proposals = self.proposals.iter().map(|(id, open)| (*id, &**open));
+        proposals.filter(move |(_, open)| open.decision.is_none() && open.author == author)
+    }
+
     fn has_capacity_for(&self, proposal: &Proposal) -> bool {
-        let open = self.proposals.values();
-        let open = open.filter(|open| open.decision.is_none() && open.author == proposal.author);
-        let open_bytes: usize = open.clone().map(|open| open.content.len()).sum();
+        let open = self.open_by(&proposal.author);
+        let open_bytes: usize = open.clone().map(|(_, open)| open.content_bytes()).sum();
 
         open.count() < OPEN_PER_AUTHOR_MAX
-            && open_bytes + proposal.content.len() <= OPEN_BYTES_PER_AUTHOR_MAX
+            && open_bytes + proposal.content_bytes() <= OPEN_BYTES_PER_AUTHOR_MAX
+    }
+
+    /// Returns the ID of the author's open proposal with the same changes and the same reason.
+    fn find_duplicate(&self, proposal: &Proposal) -> Option<u64> {
+        self.open_by(&proposal.author)
+            .find(|(_, open)| {
+                open.reason == proposal.reason && open.changes().eq(proposal.changes())
+            })
+            .map(|(id, _)| id)
     }
 
     fn evict_oldest_decided(&mut self) {
@@ -135,6 +78,7 @@ impl Approvals {
         let mut decided = proposals.filter(|(_, proposal)| proposal.decision.is_some());
         if let Some((&id, _)) = decided.nth(DECIDED_KEPT) {
             self.proposals.remove(&id);
+            self.unannounced.retain(|pending| pending.proposal != id);
         }
     }
 }
@@ -156,11 +100,14 @@ impl Configs {
     /// # Errors
     /// [`Rejection::Protected`].
     pub fn check_direct_change(&self, command: &Command) -> Result<(), Rejection> {
+        if self.approvals.protected.is_empty() || matches!(command, Command::Propose { .. }) {
+            return Ok(());
+        }
+
         let is_exempt = || self.supports_separate_rights() && self.is_self_description(command);
-        match command.changed_key() {
-            Some(key) if self.approvals.protects(&key.namespace) && !is_exempt() => {
-                Err(Rejection::Protected(key.namespace_id().to_owned()))
-            }
+        let mut keys = command.changes().iter().filter_map(Command::changed_key);
+        match keys.find(|key| self.approvals.protects(&key.namespace)) {
+            Some(key) if !is_exempt() => Err(Rejection::Protected(key.namespace_id().to_owned())),
             _ => Ok(()),
         }
     }
@@ -177,60 +124,106 @@ impl Configs {
         self.revision
     }
 
-    /// Gives every configuration a new revision above `revision_min`. Its proposals stay valid.
-    pub(super) fn renumber_items(&mut self, revision_min: u64) -> u64 {
-        let proposals = Arc::make_mut(&mut self.approvals).proposals.values_mut();
-        let current = proposals.filter(|proposal| {
-            let item = self.items.get(&proposal.key);
-            item.is_some_and(|item| !proposal.is_outdated(Some(item)))
-        });
-        let current = Vec::from_iter(current);
-
-        self.revision = self.revision.max(revision_min);
-        for item in Arc::make_mut(&mut self.items).values_mut() {
-            self.revision += 1;
-            Arc::make_mut(item).revision = self.revision;
+    /// Gives each configuration in `keys` a new revision. Its proposals stay valid.
+    pub(super) fn renumber_items(&mut self, keys: &[Key]) {
+        let items = Arc::make_mut(&mut self.items);
+        let mut new_revisions = BTreeMap::new();
+        for key in keys {
+            if let Some(item) = items.get_mut(key) {
+                self.revision += 1;
+                new_revisions.insert((key.clone(), item.revision), self.revision);
+                Arc::make_mut(item).revision = self.revision;
+            }
         }
 
-        for proposal in current {
-            Arc::make_mut(proposal).base_revision = self.items[&proposal.key].revision;
+        for proposal in Arc::make_mut(&mut self.approvals).proposals.values_mut() {
+            for change in Arc::make_mut(proposal).changes_mut() {
+                let base = (change.key.clone(), change.base_revision);
+                if let Some(revision) = new_revisions.get(&base) {
+                    change.base_revision = *revision;
+                }
+            }
         }
-        self.revision
     }
 
     /// Stores a proposal, and returns its ID. A command that would fail now is rejected.
     pub(super) fn propose(
         &mut self,
         context: Context,
-        author: String,
-        mut command: Command,
+        (author, reason): (String, String),
+        command: &Command,
+        output: &mut Output<Self>,
     ) -> CommandResult {
-        let missing = || Rejection::NotFound("the proposed configuration".to_owned());
-        let key = command.changed_key().ok_or_else(missing)?.clone();
-        let item = self.item(&key).cloned();
-        let content = command.contents_mut().pop().map(std::mem::take);
+        self.check_batch(context, command.changes())?;
+        let mut changes = command
+            .changes()
+            .iter()
+            .map(|change| ProposedChange::new(self, change.clone()));
+        let empty = || Rejection::NotFound("a change to propose".to_owned());
 
         let proposal = Proposal {
-            key,
+            first_change: changes.next().ok_or_else(empty)??,
+            other_changes: changes.collect::<Result<_, _>>()?,
             author,
             at_ms: context.date_ms(),
-            base_revision: item.as_ref().map_or(0, |item| item.revision),
-            command,
-            content: content.unwrap_or_default(),
+            reason,
+            comments: Vec::new(),
             decision: None,
         };
-        proposal.preview(item)?;
+        // A pipeline that runs again must not ask the reviewers again.
+        if self.supports_batches()
+            && let Some(id) = self.approvals.find_duplicate(&proposal)
+        {
+            return Ok(id);
+        }
         if !self.approvals.has_capacity_for(&proposal) {
             return Err(Rejection::TooManyProposals);
         }
 
         self.revision += 1;
-        let approvals = Arc::make_mut(&mut self.approvals);
-        approvals.proposals.insert(self.revision, proposal.into());
+        self.store_proposal(self.revision, proposal, output);
         Ok(self.revision)
     }
 
-    /// Records the decision on the proposal `id` for `key`, and makes an approved change.
+    /// Stores a new or a decided proposal, and has the leader announce it.
+    fn store_proposal(&mut self, id: u64, proposal: Proposal, output: &mut Output<Self>) {
+        let announcement = Announcement {
+            proposal: id,
+            is_decision: proposal.decision.is_some(),
+        };
+        let is_announced = self.supports_batches();
+
+        let approvals = Arc::make_mut(&mut self.approvals);
+        approvals.proposals.insert(id, proposal.into());
+        if is_announced {
+            approvals.unannounced.insert(announcement);
+            output.effect(announcement);
+        }
+    }
+
+    fn open_proposal(&self, id: u64) -> Result<Arc<Proposal>, Rejection> {
+        match self.approvals.proposals.get(&id) {
+            None => Err(Rejection::NotFound(format!("proposal {id}"))),
+            Some(proposal) if proposal.decision.is_some() => Err(Rejection::AlreadyDecided),
+            Some(proposal) => Ok(proposal.clone()),
+        }
+    }
+
+    pub(super) fn add_comment(&mut self, id: u64, comment: Comment) -> CommandResult {
+        let mut proposal = Arc::unwrap_or_clone(self.open_proposal(id)?);
+        if proposal.comments.len() >= COMMENTS_MAX {
+            return Err(Rejection::TooManyComments(COMMENTS_MAX));
+        }
+
+        proposal.comments.push(comment);
+        let approvals = Arc::make_mut(&mut self.approvals);
+        approvals.proposals.insert(id, proposal.into());
+
+        self.revision += 1;
+        Ok(self.revision)
+    }
+
+    /// Records the decision on the proposal `id` for `key`, and makes the approved changes.
     pub(super) fn decide(
         &mut self,
         context: Context,
@@ -238,32 +231,34 @@ impl Configs {
         decision: Decision,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let proposal = self.approvals.proposals.get(&id);
-        let proposal = proposal.filter(|proposal| proposal.key == *key).cloned();
-        let proposal = proposal.ok_or_else(|| Rejection::NotFound(format!("proposal {id}")))?;
-        if proposal.decision.is_some() {
-            return Err(Rejection::AlreadyDecided);
+        let stored = self.approvals.proposals.get(&id);
+        if stored.is_some_and(|proposal| proposal.first_key() != key) {
+            return Err(Rejection::NotFound(format!("proposal {id}")));
         }
+        let proposal = self.open_proposal(id)?;
 
         if decision.is_approved {
             if decision.user == proposal.author {
                 return Err(Rejection::OwnProposal);
             }
-            // The approver has seen the difference from the configuration that the author saw.
-            if proposal.is_outdated(self.item(key).map(Arc::as_ref)) {
+            // The approver has seen the differences from the configurations that the author saw.
+            let is_outdated = |change: &ProposedChange| {
+                change.is_outdated(self.item(&change.key).map(Arc::as_ref))
+            };
+            if proposal.changes().any(is_outdated) {
                 return Err(Rejection::Outdated);
             }
-            self.execute(context, proposal.command(), output)?;
+            let commands = proposal.changes().map(ProposedChange::command);
+            self.execute_batch(context, commands.collect(), output)?;
         }
 
-        let decided = Proposal {
-            content: Arc::default(),
-            decision: Some(decision),
-            ..Arc::unwrap_or_clone(proposal)
-        };
-        let approvals = Arc::make_mut(&mut self.approvals);
-        approvals.proposals.insert(id, decided.into());
-        approvals.evict_oldest_decided();
+        let mut decided = Arc::unwrap_or_clone(proposal);
+        decided.decision = Some(decision);
+        for change in decided.changes_mut() {
+            change.content = Arc::default();
+        }
+        self.store_proposal(id, decided, output);
+        Arc::make_mut(&mut self.approvals).evict_oldest_decided();
 
         self.revision += 1;
         Ok(self.revision)

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use diwan_core_auth::{Resource, Scope, UserChange, UserError};
 use serde::{Deserialize, Serialize};
 
-use super::{About, Audience, Import, KeptMetadata, Key};
+use super::{
+    About, Announcement, Audience, Import, KeptMetadata, Key, LockChange, SecretChange,
+    SecretRejection,
+};
 
 /// A change to the configuration state, replicated through the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,22 +67,59 @@ pub enum Command {
         namespace: String,
         is_protected: bool,
     },
-    /// Stores a change of a configuration until another user approves it.
+    /// Stores a change, or a batch of them, until another user approves it.
     Propose {
         author: String,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        reason: String,
         command: Box<Command>,
     },
     /// Approves or rejects a proposal.
     Decide {
         id: u64,
-        /// The proposal's configuration, on which the user needs the right to write.
+        /// The proposal's first configuration.
         key: Key,
         user: String,
         is_approved: bool,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        comment: String,
+    },
+    /// Makes all of these changes, or none. This and the following commands, and
+    /// a reason or a comment above, need [`Configs::supports_batches`](super::Configs::supports_batches).
+    Batch(Vec<Command>),
+    /// A batch with which an MCP server or an agent adds a version of itself.
+    Register(Vec<Command>),
+    /// Adds a comment to an undecided proposal.
+    Comment {
+        id: u64,
+        user: String,
+        text: String,
+    },
+    /// Records that the receivers' queue has an announcement.
+    Announced(Announcement),
+    Secret {
+        namespace: String,
+        change: SecretChange,
+    },
+    Lock {
+        name: String,
+        change: LockChange,
     },
 }
 
 impl Command {
+    /// Makes the command depend on the version of its object, if one is given.
+    #[must_use]
+    pub(crate) fn expecting(self, version: Option<u64>) -> Self {
+        match version {
+            Some(version) => Self::If {
+                version,
+                command: self.into(),
+            },
+            None => self,
+        }
+    }
+
     /// Returns the configuration that this command changes directly, without an approval.
     pub fn changed_key(&self) -> Option<&Key> {
         match self {
@@ -95,7 +135,34 @@ impl Command {
             | Self::Restored { .. }
             | Self::Protect { .. }
             | Self::Propose { .. }
-            | Self::Decide { .. } => None,
+            | Self::Decide { .. }
+            | Self::Batch(_)
+            | Self::Register(_)
+            | Self::Comment { .. }
+            | Self::Announced(_)
+            | Self::Secret { .. }
+            | Self::Lock { .. } => None,
+        }
+    }
+
+    /// Returns the commands that this one makes or proposes: those of a batch, or a single one.
+    pub(crate) fn changes(&self) -> &[Self] {
+        match (self, self.innermost()) {
+            (_, Self::Batch(changes) | Self::Register(changes)) => changes,
+            (Self::Propose { command, .. }, _) => std::slice::from_ref(command),
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// Returns the values that the command stores, in the order of [`Self::contents_mut`].
+    pub(crate) fn contents(&self) -> Vec<&str> {
+        match self.innermost() {
+            Self::Publish(publish) => vec![&publish.content],
+            Self::Import(import) => import.releases.iter().map(|it| &*it.content).collect(),
+            Self::Batch(changes) | Self::Register(changes) => {
+                changes.iter().flat_map(Self::contents).collect()
+            }
+            _ => Vec::new(),
         }
     }
 
@@ -123,6 +190,9 @@ impl Command {
                 let releases = import.releases.iter_mut();
                 releases.map(|release| &mut release.content).collect()
             }
+            Self::Batch(changes) | Self::Register(changes) => {
+                changes.iter_mut().flat_map(Self::contents_mut).collect()
+            }
             _ => Vec::new(),
         }
     }
@@ -142,7 +212,12 @@ impl Command {
             Self::Decide { is_approved, .. } if *is_approved => "approve",
             Self::Decide { .. } => "reject",
             Self::Protect { .. } => "protect",
-            Self::Users(_) | Self::Tick | Self::Restored { .. } => "maintain",
+            Self::Batch(_) => "batch",
+            Self::Register(_) => "register",
+            Self::Comment { .. } => "comment",
+            Self::Secret { .. } => "secret",
+            Self::Lock { .. } => "lock",
+            Self::Users(_) | Self::Tick | Self::Restored { .. } | Self::Announced(_) => "maintain",
         }
     }
 
@@ -218,6 +293,15 @@ pub enum Rejection {
     /// The author's undecided proposals have reached their limit.
     #[error("the author has too many undecided proposals: approve or reject some first")]
     TooManyProposals,
+    #[error("a proposal may have at most {0} comments")]
+    TooManyComments(usize),
+    #[error(transparent)]
+    Secret(#[from] SecretRejection),
+    /// The caller cannot acquire a lock, or is not the holder that could release it.
+    #[error("another client holds the lock")]
+    LockedByOther,
+    #[error("the cluster has reached its limit of {0} locks")]
+    TooManyLocks(usize),
 }
 
 impl From<UserError> for Rejection {

@@ -6,14 +6,15 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_core_auth::Users;
+use diwan_core_auth::{UserChange, Users};
 use diwan_storage_log::{LogTime, SnapshotWriter};
 use diwan_storage_service_host::{Context, Ended, Output, Service, State, json};
 use serde::{Deserialize, Serialize};
 
+use super::locks::Locks;
 use super::{
-    Approvals, Client, Command, CommandResult, Decision, Deletion, GrayRelease, Key, Publish,
-    Rejection, Release, entry, md5_of, snapshot,
+    Announcement, Approvals, Client, Command, CommandResult, Comment, Decision, Deletion,
+    GrayRelease, Key, Publish, Rejection, Release, Secrets, entry, md5_of, snapshot,
 };
 
 /// Number of earlier releases kept per configuration for rollback. Older releases move to the
@@ -39,6 +40,9 @@ const APPROVALS_SINCE: u32 = 5;
 /// From this version of the log on, grants have separate rights to register and to approve, and
 /// applications describe themselves without an approval.
 const SEPARATE_RIGHTS_SINCE: u32 = 6;
+/// From this version of the log on, it has batches, secrets and locks, and proposals have reasons,
+/// comments and announcements.
+const BATCHES_SINCE: u32 = 6;
 /// From this version of the log on, the state and its snapshots record the version.
 const VERSION_RECORDED_SINCE: u32 = 5;
 
@@ -76,6 +80,13 @@ impl Item {
     pub fn is_served_with(&self, md5: &str) -> bool {
         md5 == self.live.as_ref().map_or("", |live| &live.md5)
             || self.grays.values().any(|gray| gray.release.md5 == md5)
+    }
+
+    /// Returns the earlier release with this number, or the newest earlier one for `None`.
+    pub fn earlier_release(&self, number: Option<u64>) -> Option<&Release> {
+        self.earlier
+            .iter()
+            .find(|release| number.is_none_or(|number| number == release.number))
     }
 
     /// Returns the version for [`Command::If`]. A deleted configuration counts as absent.
@@ -127,6 +138,8 @@ pub struct Configs {
     pub(super) removed: VecDeque<(u64, Key)>,
     pub(super) users: Arc<Users>,
     pub(super) approvals: Arc<Approvals>,
+    pub(super) secrets: Arc<Secrets>,
+    pub(super) locks: Arc<Locks>,
     /// Whether all nodes can read the snapshot format that stores identical values only once.
     pub(super) deduplicates_values: bool,
     /// The log's version at the last command, or 0 if that is below `VERSION_RECORDED_SINCE`.
@@ -153,6 +166,11 @@ impl Configs {
     /// Returns true once every node supports the separate rights of grants.
     pub fn supports_separate_rights(&self) -> bool {
         self.log_version >= SEPARATE_RIGHTS_SINCE
+    }
+
+    /// Returns true once every node supports [`Command::Batch`] and the commands that follow it.
+    pub fn supports_batches(&self) -> bool {
+        self.log_version >= BATCHES_SINCE
     }
 
     /// Fails unless the object that `command` changes has the version `expected`.
@@ -191,7 +209,10 @@ impl Configs {
     }
 
     /// Returns the configurations whose keys are greater than `key`, in order.
-    pub fn items_after(&self, key: Option<&Key>) -> impl Iterator<Item = (&Key, &Arc<Item>)> {
+    pub fn items_after(
+        &self,
+        key: Option<&Key>,
+    ) -> impl Iterator<Item = (&Key, &Arc<Item>)> + use<'_> {
         let start = key.map_or(Bound::Unbounded, Bound::Excluded);
         self.items.range((start, Bound::Unbounded))
     }
@@ -245,6 +266,9 @@ impl Configs {
                 },
             ),
             Command::Users(change) => {
+                if let UserChange::Remove(name) = &change {
+                    Arc::make_mut(&mut self.secrets).remove_user(name);
+                }
                 Arc::make_mut(&mut self.users).apply(change, context.date_ms() / 1_000)?;
                 self.revision += 1;
                 Ok(self.revision)
@@ -257,26 +281,54 @@ impl Configs {
                 namespace,
                 is_protected,
             } => Ok(self.set_protection(namespace, is_protected)),
-            Command::Propose { author, command } => self.propose(context, author, *command),
+            Command::Propose {
+                author,
+                reason,
+                command,
+            } => self.propose(context, (author, reason), &command, output),
             Command::Decide {
                 id,
                 key,
                 user,
                 is_approved,
+                comment,
             } => {
                 let decision = Decision {
                     user,
                     at_ms: context.date_ms(),
                     is_approved,
+                    comment,
                 };
                 self.decide(context, (id, &key), decision, output)
+            }
+            Command::Batch(changes) | Command::Register(changes) => {
+                self.execute_batch(context, changes, output)
+            }
+            Command::Comment { id, user, text } => {
+                let at_ms = context.date_ms();
+                self.add_comment(id, Comment { user, at_ms, text })
+            }
+            Command::Announced(announcement) => {
+                Arc::make_mut(&mut self.approvals)
+                    .unannounced
+                    .remove(&announcement);
+                Ok(self.revision)
+            }
+            Command::Secret { namespace, change } => {
+                self.change_secret(context, &namespace, change, output)
+            }
+            Command::Lock { name, change } => {
+                Arc::make_mut(&mut self.locks).apply(context, name, change)?;
+                Ok(self.revision)
             }
             Command::Tick => Ok(self.revision),
             Command::Restored { wall_ms } => {
                 // Apollo clients refetch only when they see a revision higher than their own. The
                 // wall time in milliseconds exceeds every revision issued before the restore,
                 // because no cluster has averaged one change per millisecond.
-                Ok(self.renumber_items(wall_ms))
+                self.revision = self.revision.max(wall_ms);
+                self.renumber_items(&Vec::from_iter(self.items.keys().cloned()));
+                Ok(self.revision)
             }
         }
     }
@@ -290,6 +342,7 @@ impl Configs {
         mut publish: Publish,
         output: &mut Output<Self>,
     ) -> CommandResult {
+        self.secrets.check_content(&publish.key, &publish.content)?;
         if context.version >= IMPORTS_SINCE {
             let item = self.items.get(&publish.key);
             publish.keep_metadata(item.map(Arc::as_ref));
@@ -410,14 +463,19 @@ impl Configs {
         author: String,
         output: &mut Output<Self>,
     ) -> CommandResult {
+        if let Some(release) = self
+            .item(&key)
+            .and_then(|item| item.earlier_release(number))
+        {
+            self.secrets.check_content(&key, &release.content)?;
+        }
+
         self.modify_item(
             key,
             "earlier release",
             output,
             |key, item, revision, output| {
-                let is_requested =
-                    |release: &&Release| number.is_none_or(|requested| requested == release.number);
-                let Some(mut release) = item.earlier.iter().find(is_requested).cloned() else {
+                let Some(mut release) = item.earlier_release(number).cloned() else {
                     return false;
                 };
 
@@ -506,7 +564,7 @@ pub(super) fn replace_live_release(
 impl Service for Configs {
     type Command = Command;
     type Response = CommandResult;
-    type Effect = ();
+    type Effect = Announcement;
     /// Key of the configuration that changed.
     type Event = Key;
 
@@ -532,7 +590,7 @@ impl Service for Configs {
     const WALL_TIME_VERSION: Option<u32> = Some(WALL_TIME_SINCE);
 
     fn version() -> u32 {
-        SEPARATE_RIGHTS_SINCE
+        BATCHES_SINCE
     }
 
     fn apply(
@@ -562,8 +620,8 @@ impl Service for Configs {
         Command::Tick
     }
 
-    fn outstanding(&self, _: u64, _: usize) -> Option<Vec<()>> {
-        None
+    fn outstanding(&self, _: u64, piece: usize) -> Option<Vec<Announcement>> {
+        (piece == 0).then(|| self.approvals.unannounced.iter().copied().collect())
     }
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {

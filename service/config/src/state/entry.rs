@@ -14,16 +14,8 @@ pub(super) fn encode_commands(commands: &[Command]) -> Bytes {
     let mut out = Vec::new();
     // Writing to a `Vec` cannot fail.
     let _ = write_part(&mut out, &serde_json::to_vec(commands).unwrap_or_default());
-    for command in commands {
-        match command.innermost() {
-            Command::Publish(publish) => _ = write_part(&mut out, publish.content.as_bytes()),
-            Command::Import(import) => {
-                for release in &import.releases {
-                    let _ = write_part(&mut out, release.content.as_bytes());
-                }
-            }
-            _ => {}
-        }
+    for content in commands.iter().flat_map(Command::contents) {
+        let _ = write_part(&mut out, content.as_bytes());
     }
     out.into()
 }

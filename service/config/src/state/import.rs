@@ -42,6 +42,10 @@ impl Configs {
             return Err(Rejection::Changed(md5.unwrap_or_default()));
         }
 
+        if let Some(live) = releases.last().filter(|last| last.deleted_at_ms.is_none()) {
+            self.secrets.check_content(&key, &live.content)?;
+        }
+
         // The other server's times have no zone, so they can appear to be in the future.
         let now_ms = context.date_ms();
         let mut item = Item::default();

@@ -77,6 +77,16 @@ impl Key {
         })
     }
 
+    /// Returns a key that sorts before all keys of a group. With an empty group, it sorts before all
+    /// keys of the namespace.
+    pub fn start_of(namespace: &str, group: &str) -> Self {
+        Self {
+            namespace: namespace.to_owned(),
+            group: group.to_owned(),
+            data_id: String::new(),
+        }
+    }
+
     /// Returns the namespace as users name it.
     pub fn namespace_id(&self) -> &str {
         diwan_core_auth::displayed_namespace(&self.namespace)

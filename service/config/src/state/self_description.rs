@@ -1,7 +1,8 @@
 //! The configurations in which applications describe themselves for service discovery.
 //!
-//! Dubbo publishes them while it starts, so they can wait for no approval. Its routing rules share
-//! a group with them and must not count. Both the name and the content are therefore checked.
+//! Applications publish them while they start, so they can wait for no approval. Dubbo's routing
+//! rules share a group with them and must not count. Both the name and the content are therefore
+//! checked. MCP servers and agents have groups of their own, and use [`Command::Register`].
 //!
 //! Source:
 //! apache/dubbo:dubbo-metadata/dubbo-metadata-report-nacos/src/main/java/org/apache/dubbo/metadata/store/nacos/NacosMetadataReport.java
@@ -15,6 +16,22 @@ const REVISION_LENGTH: usize = 32;
 /// The extensions of the data IDs of rules, except those like `tag-router`.
 const RULE_EXTENSIONS: [&str; 3] = ["configurators", "migration", "MESHAPPRULE"];
 
+/// The groups in which Nacos stores MCP servers and agents.
+pub(crate) mod ai_groups {
+    pub(crate) const MCP_INDEXES: &str = "mcp-server-versions";
+    pub(crate) const MCP_VERSIONS: &str = "mcp-server";
+    pub(crate) const MCP_TOOLS: &str = "mcp-tools";
+    pub(crate) const AGENT_INDEXES: &str = "agent";
+    pub(crate) const AGENT_VERSIONS: &str = "agent-version";
+    pub(super) const ALL: [&str; 5] = [
+        MCP_INDEXES,
+        MCP_VERSIONS,
+        MCP_TOOLS,
+        AGENT_INDEXES,
+        AGENT_VERSIONS,
+    ];
+}
+
 impl Command {
     /// Returns whether the command only publishes or removes an application's description of itself.
     /// `current` is the configuration that it changes.
@@ -25,6 +42,12 @@ impl Command {
             }
             Self::Remove { key, gray: None } => (key, None),
             Self::If { command, .. } => return command.is_self_description(current),
+            Self::Register(changes) => {
+                let is_in_ai_group = |key: &Key| ai_groups::ALL.contains(&&*key.group);
+                return changes
+                    .iter()
+                    .all(|it| it.changed_key().is_some_and(is_in_ai_group));
+            }
             _ => return false,
         };
 

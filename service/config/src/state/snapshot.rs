@@ -12,7 +12,8 @@ use diwan_core_auth::Users;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{read_part, read_text, write_part};
-use super::{Approvals, Configs, Item, Key};
+use super::locks::Locks;
+use super::{Approvals, Configs, Item, Key, Secrets};
 
 /// The fifth element of the header, which exists from log version 5 on.
 #[derive(Default, Serialize, Deserialize)]
@@ -20,6 +21,8 @@ use super::{Approvals, Configs, Item, Key};
 struct HeaderExtension {
     log_version: u32,
     approvals: Arc<Approvals>,
+    secrets: Arc<Secrets>,
+    locks: Arc<Locks>,
 }
 
 pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Result<()> {
@@ -28,6 +31,8 @@ pub(super) fn write_snapshot(configs: &Configs, out: &mut dyn Write) -> io::Resu
         let extension = HeaderExtension {
             log_version: configs.log_version,
             approvals: configs.approvals.clone(),
+            secrets: configs.secrets.clone(),
+            locks: configs.locks.clone(),
         };
         serde_json::to_vec(&(header.0, header.1, header.2, true, extension))?
     } else if configs.deduplicates_values {
@@ -125,5 +130,7 @@ pub(super) fn read_snapshot(input: &mut dyn Read) -> io::Result<Configs> {
         deduplicates_values: has_indexes,
         log_version: extension.log_version,
         approvals: extension.approvals,
+        secrets: extension.secrets,
+        locks: extension.locks,
     })
 }

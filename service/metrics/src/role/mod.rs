@@ -132,7 +132,7 @@ impl Config {
         } else {
             node.ports.leave_closed(LISTEN_KEY);
             tracing::info!(
-                "Prometheus' API is not served, because the data directory is older than the metrics store; set {LISTEN_KEY} to serve it"
+                "Prometheus' API is not served, because the data directory comes from a backup or from a release without the metrics store; set {LISTEN_KEY} to serve it"
             );
         }
 

@@ -7,9 +7,11 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use diwan_core_auth::{Authenticator, BrowserPolicy, Login, Role};
+use diwan_service_role::LocalConfig;
 use diwan_storage_service_host::Host;
 use serde::Deserialize;
 use serde_json::json;
+use std::sync::Arc;
 
 use super::{Handle, NodeTransport, access, overview, session, switches};
 use crate::settings::SettingsTable;
@@ -26,6 +28,8 @@ pub struct RegistryHttp {
     pub nodes: Option<NodeTransport>,
     /// The cluster's users, whose rights the security check reads. `None` for a standalone registry.
     pub users: Option<Authenticator>,
+    /// The configurations, in which Dubbo maps interfaces to applications.
+    pub configs: Arc<LocalConfig>,
 }
 
 /// Protects the routes that change the registry.

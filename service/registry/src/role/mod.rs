@@ -22,7 +22,7 @@ use diwan_service_role::{
 };
 use diwan_storage_service_host::{CallError, Caller, PendingCall, Signals};
 use diwan_wire_admin::instances::InstanceConnection;
-use diwan_wire_nacos::{Failure, Payload, Request};
+use diwan_wire_nacos::{Failure, Instance, InstanceRequest, ItemName, Payload, Request};
 use diwan_wire_registry::nodes::NODES_CLASS as CLASS;
 
 use crate::api::{self, NodeTransport, OPERATE_CLASS, OperatorAuth, RegistryHttp};
@@ -230,6 +230,7 @@ impl RegistryRole {
                 caller: node.cluster.caller(OPERATE_CLASS, CALL_TIMEOUT),
             }),
             users: Some(node.users.clone()),
+            configs: node.config.clone(),
         };
         http.start_nacos(node.view.clone());
 
@@ -334,6 +335,30 @@ impl RegistryService for RegistryHttp {
         request: Request,
     ) -> Task<'_, Result<Payload, Failure>> {
         Box::pin(self.handle_nacos(peer, caller, request))
+    }
+
+    fn change_persistent<'a>(
+        &'a self,
+        caller: &'a Principal,
+        request: InstanceRequest,
+    ) -> Task<'a, Result<(), Failure>> {
+        Box::pin(async {
+            self.change_persistent_instance(caller, request)
+                .await
+                .map(drop)
+        })
+    }
+
+    fn listed_instances<'a>(
+        &'a self,
+        caller: &'a Principal,
+        service: &'a ItemName,
+    ) -> Task<'a, Result<Vec<Instance>, Failure>> {
+        Box::pin(self.list_instances_of(caller, service))
+    }
+
+    fn service_names(&self) -> Task<'_, Result<Vec<ItemName>, Failure>> {
+        Box::pin(self.list_all_services())
     }
 
     fn nacos_closed(&self, connection: u64) {

@@ -152,6 +152,7 @@ impl TestCluster {
             settings: host,
             nodes: Some(self.transport(name, true)),
             users: None,
+            configs: Default::default(),
         };
         http.start_nacos(Default::default());
 

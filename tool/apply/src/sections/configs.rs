@@ -9,7 +9,7 @@ use diwan_service_config::{FormatError, check_syntax, find_warning};
 use diwan_wire_admin::VersionQuery;
 use diwan_wire_admin::config::ConfigItem;
 use diwan_wire_admin::namespaces::Namespace;
-use diwan_wire_admin::proposals::{Proposal, ProposalState, ProposeQuery, ProposedValue};
+use diwan_wire_admin::proposals::{Proposal, ProposalState, ProposedValue};
 use serde_json::{Value, json};
 
 use super::Section;
@@ -34,8 +34,13 @@ const API: Api = Api("/config/v1");
 /// The author of a release, unless a user is logged in.
 const AUTHOR: &str = "diwan apply";
 
-/// A change, with the request body of a publish.
-type Draft = (Change, Option<Value>);
+struct Draft {
+    change: Change,
+    /// The request body of a publish.
+    body: Option<Value>,
+    /// The version of the configuration that the plan has read.
+    version: u64,
+}
 
 fn namespace_of(name: &str) -> &str {
     item_path(name)[1]
@@ -75,31 +80,31 @@ fn plan_configs(planner: &mut Planner<'_>, objects: &[&Declared]) -> Result<(), 
         let warnings = item.grays.keys().map(|gray| format!("{KIND} {name} has no file, but its gray release {gray} stays until `diwan config halt`"));
         planner.plan.warnings.extend(warnings);
         if item.live.is_some() {
-            let request = with_options(planner, API.delete(&item_path(name)), item.revision);
-            drafts.push((Change::delete(KIND, name, request), None));
+            let request = with_version(API.delete(&item_path(name)), item.revision);
+            drafts.push(Draft {
+                change: Change::delete(KIND, name, request),
+                body: None,
+                version: item.revision,
+            });
         }
     }
 
-    if planner.is_proposal() {
-        link_open_proposals(planner, objects, &mut drafts)?;
+    if planner.proposal_reason().is_some() {
+        plan_proposal(planner, objects, &mut drafts)?;
     } else if !drafts.is_empty() {
         planner.plan.protected_namespace = find_protected_namespace(planner.cluster, &drafts)?;
     }
     planner
         .plan
         .changes
-        .extend(drafts.into_iter().map(|(change, _)| change));
+        .extend(drafts.into_iter().map(|draft| draft.change));
     Ok(())
 }
 
-fn with_options(planner: &Planner<'_>, request: Request, version: u64) -> Request {
-    request
-        .query(&VersionQuery {
-            expected_version: Some(version),
-        })
-        .query(&ProposeQuery {
-            propose: planner.is_proposal(),
-        })
+fn with_version(request: Request, version: u64) -> Request {
+    request.query(&VersionQuery {
+        expected_version: Some(version),
+    })
 }
 
 fn content_of(declared: &Value) -> &str {
@@ -173,11 +178,12 @@ fn plan_publish(
         );
     }
 
-    let request = with_options(planner, API.put(&path, &body), version);
-    Ok(Some((
-        Change::write(object, exists, diff, request),
-        Some(body),
-    )))
+    let request = with_version(API.put(&path, &body), version);
+    Ok(Some(Draft {
+        change: Change::write(object, exists, diff, request),
+        body: Some(body),
+        version,
+    }))
 }
 
 /// Checks the content in its declared format, or else in that of its name or of the stored release.
@@ -240,7 +246,7 @@ fn find_protected_namespace(cluster: &Cluster, drafts: &[Draft]) -> Result<Optio
     let is_changed = |id: &String| {
         drafts
             .iter()
-            .any(|(change, _)| namespace_of(&change.name).eq_ignore_ascii_case(id))
+            .any(|draft| namespace_of(&draft.change.name).eq_ignore_ascii_case(id))
     };
 
     let protected = namespaces
@@ -249,49 +255,73 @@ fn find_protected_namespace(cluster: &Cluster, drafts: &[Draft]) -> Result<Optio
     Ok(protected.map(|namespace| namespace.id).find(is_changed))
 }
 
-/// Marks the changes that an earlier run has already proposed, and warns about the other proposals
-/// for `objects`.
-fn link_open_proposals(
+/// Returns whether an open proposal makes exactly the changes of `drafts`.
+fn has_same_changes(cluster: &Cluster, listed: &Proposal, drafts: &[Draft]) -> Result<bool, Error> {
+    if listed
+        .names
+        .iter()
+        .ne(drafts.iter().map(|draft| &draft.change.name))
+    {
+        return Ok(false);
+    }
+
+    let proposal: Proposal = cluster.fetch(API.get(&["proposals", &listed.id.to_string()]))?;
+    Ok(drafts.iter().all(|Draft { change, body, .. }| {
+        proposal.differences.iter().any(|difference| {
+            difference.name == change.name
+                && difference.gray.is_none()
+                && has_same_effect(body.as_ref(), difference.after.as_ref())
+        })
+    }))
+}
+
+/// Plans one proposal for all drafts, unless an earlier run has made it. Warns about the other
+/// proposals for `objects`.
+fn plan_proposal(
     planner: &mut Planner<'_>,
     objects: &[&Declared],
     drafts: &mut [Draft],
 ) -> Result<(), Error> {
-    let cluster = planner.cluster;
     let list_open = || API.get(&["proposals"]).query(&json!({ "open": true }));
-    let mut open: Vec<Proposal> = cluster.list(&list_open, "rows", "")?;
-    open.retain(|proposal| proposal.state == ProposalState::Pending);
+    let open: Vec<Proposal> = planner.cluster.list(&list_open, "rows", "")?;
 
-    for (change, body) in &mut *drafts {
-        for id in open
-            .iter()
-            .filter(|it| it.name == change.name)
-            .map(|it| it.id)
-        {
-            let proposal: Proposal = cluster.fetch(API.get(&["proposals", &id.to_string()]))?;
-            let live = proposal
-                .differences
-                .iter()
-                .find(|difference| difference.gray.is_none());
-            if live.is_some_and(|live| has_same_effect(body.as_ref(), live.after.as_ref())) {
-                change.status = Status::Proposed;
-                change.proposal = Some(id);
-                change.request = None;
-            }
-        }
-    }
-
-    open.retain(|proposal| {
-        drafts
-            .iter()
-            .all(|(change, _)| change.proposal != Some(proposal.id))
-    });
-    for Proposal { id, name, .. } in open {
-        if let Some(object) = objects.iter().find(|object| object.name == name) {
+    let mut existing_id = None;
+    for proposal in open.iter().filter(|it| it.state == ProposalState::Pending) {
+        let id = proposal.id;
+        if has_same_changes(planner.cluster, proposal, drafts)? {
+            existing_id = Some(id);
+        } else if let Some(object) = objects.iter().find(|it| proposal.names.contains(&it.name)) {
             let reason = format!(
-                "the open proposal {id} differs from the file; withdraw it with `diwan config proposal reject {id}`"
+                "the open proposal {id} differs from the files; withdraw it with `diwan config proposal reject {id}`"
             );
             planner.warn(object, "", reason);
         }
+    }
+
+    let mut changes = Vec::new();
+    for Draft {
+        change,
+        body,
+        version,
+    } in drafts
+    {
+        change.request = None;
+        change.proposal = existing_id;
+        if existing_id.is_some() {
+            change.status = Status::Proposed;
+        } else {
+            changes.push(json!({
+                "name": change.name,
+                "expected_version": version,
+                "publish": body,
+                "delete": body.is_none(),
+            }));
+        }
+    }
+
+    if !changes.is_empty() {
+        let proposal = json!({ "reason": planner.proposal_reason(), "changes": changes });
+        planner.plan.proposal = Some(API.post(&["proposals"], &proposal.to_string()));
     }
     Ok(())
 }

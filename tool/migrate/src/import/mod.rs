@@ -113,14 +113,16 @@ impl ImportArguments {
     pub async fn execute(
         &self,
         policy: ConflictPolicy,
-        ProposeQuery { propose }: ProposeQuery,
+        proposal: &ProposeQuery,
         admin: &Address,
         timeout: Duration,
     ) -> Result<ImportSummary, Error> {
         let (mut source, namespace) = self
             .open()
             .map_err(|error| Error::ImportSource(self.file.clone(), error))?;
-        if propose && !(source.accounts.users.is_empty() && source.accounts.roles.is_empty()) {
+        if proposal.propose
+            && !(source.accounts.users.is_empty() && source.accounts.roles.is_empty())
+        {
             return Err(Error::ImportSource(
                 self.file.clone(),
                 SourceError::ProposedUsers,
@@ -131,13 +133,14 @@ impl ImportArguments {
             admin,
             timeout,
             path: &self.file,
+            proposal,
             query: ConfigImportQuery {
                 overwrite: policy == ConflictPolicy::Overwrite,
                 dry_run,
             },
             summary: ImportSummary {
                 dry_run: self.dry_run,
-                proposed: propose,
+                proposed: proposal.propose,
                 namespace: namespace.clone(),
                 ..ImportSummary::default()
             },

@@ -33,6 +33,7 @@ pub(super) struct Upload<'a> {
     pub(super) timeout: Duration,
     pub(super) path: &'a Path,
     pub(super) query: ConfigImportQuery,
+    pub(super) proposal: &'a ProposeQuery,
     pub(super) summary: ImportSummary,
 }
 
@@ -53,9 +54,7 @@ impl Upload<'_> {
     ) -> Result<T, Error> {
         let request = Request::new(Method::POST, "/config/v1/import", &[route])
             .query(&self.query)
-            .query(&ProposeQuery {
-                propose: self.summary.proposed,
-            })
+            .query(self.proposal)
             .body(serde_json::to_string(body).unwrap_or_default());
         let reply = request.fetch(self.admin, self.timeout).await?;
 

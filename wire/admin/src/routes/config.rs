@@ -1,7 +1,9 @@
-//! The routes of configurations and their namespaces.
+//! The routes of configurations, their namespaces and secrets, and of MCP servers and agents.
 
 #[cfg(test)]
-use crate::{Revision, Rows, VersionQuery, config::*, namespaces::*, proposals::*};
+use crate::{
+    Revision, Rows, VersionQuery, ai::*, config::*, namespaces::*, proposals::*, secrets::*,
+};
 
 routes! {
     LIST_ITEMS: Get "/config/v1/items", ReadSome(Namespaces),
@@ -86,13 +88,57 @@ routes! {
         "List proposed changes, the newest first",
         [.query::<ProposalQuery>().list().returns::<Rows<Proposal>>()];
 
+    CREATE_PROPOSAL: Post "/config/v1/proposals", WriteSome(Namespaces),
+        "Propose changes of several items, which are approved together",
+        [.body::<NewProposal>().returns::<Revision>()];
+
+    COMMENT_ON_PROPOSAL: Post "/config/v1/proposals/{id}/comments", Decide,
+        "Add a comment to an undecided proposal",
+        [.body::<NewComment>().returns::<Revision>()];
+
     READ_PROPOSAL: Get "/config/v1/proposals/{id}", Read(Namespaces),
         "Show a proposed change with its differences",
         [.returns::<Proposal>()];
 
     DECIDE_PROPOSAL: Post "/config/v1/proposals/{id}/{decision}", Decide,
         "Approve a proposed change and make it, or reject it",
-        [.choices(&["approve", "reject"]).returns::<Revision>()];
+        [.choices(&["approve", "reject"]).body::<NewComment>().returns::<Revision>()];
+
+    ENABLE_SECRETS: Put "/config/v1/namespaces/{namespace}/secrets", Admin,
+        "Replace the placeholders of secrets in a namespace",
+        [.returns::<Revision>()];
+
+    DISABLE_SECRETS: Delete "/config/v1/namespaces/{namespace}/secrets", Admin,
+        "Stop replacing placeholders in a namespace that has none left",
+        [.returns::<Revision>()];
+
+    LIST_SECRETS: Get "/config/v1/secrets", ReadSome(Namespaces),
+        "List secrets without their values",
+        [.query::<SecretQuery>().list().returns::<Rows<Secret>>()];
+
+    PUT_SECRET: Put "/config/v1/secrets/{namespace}/{name}", Admin,
+        "Create or change a secret",
+        [.body::<PutSecret>().returns::<Revision>()];
+
+    REMOVE_SECRET: Delete "/config/v1/secrets/{namespace}/{name}", Admin,
+        "Delete a secret that no item uses",
+        [.returns::<Revision>()];
+
+    ROTATE_SECRET_KEY: Post "/config/v1/secrets/rotate", Admin,
+        "Encrypt all secrets with the first key of the key file",
+        [.returns::<KeyRotation>()];
+
+    LIST_AI_SERVICES: Get "/config/v1/ai-services", ReadSome(Namespaces),
+        "List MCP servers and agents",
+        [.query::<AiServiceQuery>().list().returns::<Rows<AiService>>()];
+
+    READ_AI_SERVICE: Get "/config/v1/ai-services/{namespace}/{kind}/{name}", Read(Namespaces),
+        "Show a version of an MCP server or an agent; the kind is mcp or agent",
+        [.query::<AiVersionQuery>().returns::<AiService>()];
+
+    REMOVE_AI_SERVICE: Delete "/config/v1/ai-services/{namespace}/{kind}/{name}", Write(Namespaces),
+        "Delete an MCP server or an agent, or one of its versions",
+        [.query::<AiVersionQuery>().query::<ProposeQuery>().returns::<Revision>()];
 
     CLONE_ITEMS: Post "/config/v1/namespaces/{namespace}/clone", Write(Namespaces),
         "Copy items into a namespace",

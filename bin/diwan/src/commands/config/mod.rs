@@ -3,6 +3,7 @@
 mod diff;
 mod namespaces;
 mod proposals;
+mod secrets;
 mod transfer;
 mod users;
 
@@ -32,6 +33,9 @@ pub(super) struct Config {
     /// Propose the change for another user's approval, instead of making it
     #[arg(long, global = true)]
     propose: bool,
+    /// With --propose, the reason that the reviewers see
+    #[arg(long, global = true, value_name = "TEXT")]
+    reason: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -107,6 +111,9 @@ enum Command {
     /// Review the changes that wait for an approval
     #[command(subcommand)]
     Proposal(proposals::ProposalCommand),
+    /// Manage the secrets that replace ${secret:NAME} in configurations
+    #[command(subcommand)]
+    Secret(secrets::SecretCommand),
     /// Import a zip file exported from Nacos, a directory of files, or an SQL dump of Nacos
     #[cfg(feature = "migrate")]
     Import(transfer::Import),
@@ -227,8 +234,12 @@ impl RunCommand for Config {
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/config/v1");
-        let propose = ProposeQuery {
+        if self.reason.is_some() && !self.propose {
+            return Err("--reason needs --propose".into());
+        }
+        let propose = &ProposeQuery {
             propose: self.propose,
+            reason: self.reason.unwrap_or_default(),
         };
         if self.propose && !self.command.can_be_proposed() {
             let message =
@@ -240,7 +251,7 @@ impl RunCommand for Config {
         let run_action = |name: &Name, action, body: ReleaseAction, verb: &str| {
             let name = name.qualified_name()?;
             let request = api.post(&action_path(&name, action)).json(&body);
-            let request = request.query(&propose);
+            let request = request.query(propose);
             request.print(|change| describe_change(api, propose, verb, &name, change))
         };
         let gray_action = |gray: &Gray| ReleaseAction {
@@ -264,7 +275,7 @@ impl RunCommand for Config {
             Command::Delete(name) => {
                 let name = name.qualified_name()?;
                 api.delete(&path(&name))
-                    .query(&propose)
+                    .query(propose)
                     .print(|change| describe_change(api, propose, "Deleted", &name, change))
             }
             Command::History(name) => api
@@ -312,6 +323,7 @@ impl RunCommand for Config {
                 .print(format_watched_items),
             Command::Clone(arguments) => arguments.run(api, propose),
             Command::Proposal(command) => command.run(api),
+            Command::Secret(command) => command.run(api),
             Command::Namespace(command) => command.run(api),
             #[cfg(feature = "migrate")]
             Command::Import(import) => import.run(api.node, propose),
@@ -326,7 +338,7 @@ impl RunCommand for Config {
 impl Put {
     /// Publishes the file, as a gray release if an audience is given. A dry run only lists the
     /// clients that would receive it.
-    fn run(self, api: Api<'_>, propose: ProposeQuery) -> Result {
+    fn run(self, api: Api<'_>, propose: &ProposeQuery) -> Result {
         let name = self.name.qualified_name()?;
         let audience = self.audience.parse()?;
         if self.dry_run {
@@ -369,7 +381,7 @@ impl Put {
 
         let response = api
             .put(&path(&name))
-            .query(&propose)
+            .query(propose)
             .json(&release)
             .print_and_return(|&PublishResponse { revision, .. }| {
                 describe_change(api, propose, verb, &name, Revision { revision })
@@ -409,13 +421,13 @@ fn default_format(api: Api<'_>, name: &str) -> Result<String> {
 
 fn current_author() -> String {
     let name = std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
-    name.unwrap_or_else(|_| format!("uid {}", rustix::process::getuid().as_raw()))
+    name.unwrap_or_else(|_| diwan_core_platform::user_name(rustix::process::getuid().as_raw()))
 }
 
 /// Describes a change with the number of the release that it created, or a proposal with its ID.
 fn describe_change(
     api: Api<'_>,
-    ProposeQuery { propose }: ProposeQuery,
+    &ProposeQuery { propose, .. }: &ProposeQuery,
     verb: &str,
     name: &str,
     Revision { revision }: Revision,

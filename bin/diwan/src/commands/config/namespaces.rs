@@ -39,6 +39,16 @@ pub(super) enum NamespaceCommand {
         /// ID of the namespace
         id: String,
     },
+    /// Replace ${secret:NAME} in the configurations of a namespace
+    EnableSecrets {
+        /// ID of the namespace
+        id: String,
+    },
+    /// Stop replacing placeholders in a namespace that has none left
+    DisableSecrets {
+        /// ID of the namespace
+        id: String,
+    },
     /// Delete a namespace that has no configurations
     Delete {
         /// ID of the namespace
@@ -55,7 +65,7 @@ impl NamespaceCommand {
                     .print(|list: NamespaceList| {
                         columns!(for entry in list.namespaces;
                     "ID" => entry.id, "NAME" => entry.name, "CONFIGURATIONS" => entry.configs,
-                    "PROTECTED" => entry.protected, "DESCRIPTION" => entry.description)
+                    "PROTECTED" => entry.protected, "DESCRIPTION" => entry.description, "SECRETS" => entry.secrets)
                     })
             }
             Self::Put {
@@ -78,6 +88,12 @@ impl NamespaceCommand {
             Self::Unprotect { id } => api
                 .delete(&["namespaces", &id, "protection"])
                 .print_confirmation(format!("Changes in namespace {id} need no approval.")),
+            Self::EnableSecrets { id } => api
+                .put(&["namespaces", &id, "secrets"])
+                .print_confirmation(format!("Namespace {id} now uses secrets.")),
+            Self::DisableSecrets { id } => api
+                .delete(&["namespaces", &id, "secrets"])
+                .print_confirmation(format!("Namespace {id} no longer uses secrets.")),
             Self::Delete { id } => api
                 .delete(&["namespaces", &id])
                 .print_confirmation(format!("Deleted namespace {id}.")),
@@ -102,7 +118,7 @@ pub(super) struct CloneArguments {
 }
 
 impl CloneArguments {
-    pub(super) fn run(self, api: Api<'_>, propose: ProposeQuery) -> Result {
+    pub(super) fn run(self, api: Api<'_>, propose: &ProposeQuery) -> Result {
         let mut items = Vec::new();
         for name in &self.names {
             let [_, namespace, group, data_id] =
@@ -123,7 +139,7 @@ impl CloneArguments {
                 dry_run: self.dry_run,
             });
         let report = request
-            .query(&propose)
+            .query(propose)
             .json(&CloneItems { items })
             .print_and_return(|report| format_clone_report(report, &self.to))?;
 

@@ -1,10 +1,12 @@
 //! `diwan config proposal`.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use diwan_core_terminal::time::format_age;
-use diwan_core_terminal::{columns, line_diff};
+use diwan_core_terminal::{columns, line_diff, replace_control_chars};
 use diwan_wire_admin::Rows;
-use diwan_wire_admin::proposals::{Proposal, ProposalQuery, ProposalState, ProposedValue};
+use diwan_wire_admin::proposals::{
+    NewComment, Proposal, ProposalQuery, ProposalState, ProposedValue,
+};
 use serde_json::json;
 
 use crate::Result;
@@ -29,16 +31,35 @@ pub(super) enum ProposalCommand {
         /// ID of the proposal
         id: String,
     },
-    /// Make the change that another user has proposed
-    Approve {
+    /// Add a comment to an undecided proposal
+    Comment {
         /// ID of the proposal
         id: String,
+        /// Text of the comment
+        text: String,
     },
+    /// Make the changes that another user has proposed
+    Approve(Decision),
     /// Reject or withdraw a proposal
-    Reject {
-        /// ID of the proposal
-        id: String,
-    },
+    Reject(Decision),
+}
+
+#[derive(Args)]
+pub(super) struct Decision {
+    /// ID of the proposal
+    id: String,
+    /// Remark for the author
+    #[arg(long, value_name = "TEXT")]
+    comment: Option<String>,
+}
+
+impl Decision {
+    fn send(&self, api: Api<'_>, verb: &str, confirmation: String) -> Result {
+        let comment = self.comment.clone().unwrap_or_default();
+        api.post(&["proposals", &self.id, verb])
+            .json(&NewComment { comment })
+            .print_confirmation(confirmation)
+    }
 }
 
 impl ProposalCommand {
@@ -57,12 +78,18 @@ impl ProposalCommand {
                 })
                 .print(|list: Rows<Proposal>| format_proposals(&list.rows)),
             Self::Show { id } => api.get(&["proposals", &id]).print(format_differences),
-            Self::Approve { id } => api
-                .post(&["proposals", &id, "approve"])
-                .print_confirmation(format!("Approved proposal {id}, and made its change.")),
-            Self::Reject { id } => api
-                .post(&["proposals", &id, "reject"])
-                .print_confirmation(format!("Rejected proposal {id}.")),
+            Self::Comment { id, text } => api
+                .post(&["proposals", &id, "comments"])
+                .json(&NewComment { comment: text })
+                .print_confirmation(format!("Added a comment to proposal {id}.")),
+            Self::Approve(decision) => {
+                let confirmation =
+                    format!("Approved proposal {}, and made its change.", decision.id);
+                decision.send(api, "approve", confirmation)
+            }
+            Self::Reject(decision) => {
+                decision.send(api, "reject", format!("Rejected proposal {}.", decision.id))
+            }
         }
     }
 }
@@ -76,15 +103,28 @@ fn format_proposals(proposals: &[Proposal]) -> String {
         ProposalState::Rejected => "rejected",
     };
 
+    let describe_names = |proposal: &Proposal| match proposal.names.len() {
+        0 | 1 => proposal.name.clone(),
+        count => format!("{} (+{})", proposal.name, count - 1),
+    };
+
     columns!(for proposal in proposals;
-        "ID" => proposal.id, "NAME" => proposal.name, "CHANGE" => proposal.action,
+        "ID" => proposal.id, "NAME" => describe_names(proposal), "CHANGE" => proposal.action,
         "AUTHOR" => proposal.author, "AGE" => format_age(now_ms.saturating_sub(proposal.at_ms)),
         "STATE" => state_name(proposal.state), "DECIDED BY" => proposal.decided_by)
 }
 
 fn format_differences(proposal: Proposal) -> String {
     let mut text = format_proposals(std::slice::from_ref(&proposal));
+    let reason = Some(("Reason", &proposal.reason)).filter(|(_, reason)| !reason.is_empty());
+    let comments = proposal.comments.iter().map(|it| (&*it.user, &it.text));
+    for (label, remark) in reason.into_iter().chain(comments) {
+        // The indentation keeps a remark from looking like a part of the diff.
+        let lines = Vec::from_iter(remark.lines().map(replace_control_chars));
+        text += &format!("\n{label}: {}\n", lines.join("\n    | "));
+    }
 
+    let has_several = proposal.names.len() > 1;
     for difference in proposal.differences {
         let release = difference.gray.map(|name| format!("gray release {name}"));
         let release = release.as_deref().unwrap_or("live release");
@@ -93,7 +133,8 @@ fn format_differences(proposal: Proposal) -> String {
             (_, None) => "Deletes",
             _ => "Changes",
         };
-        text += &format!("\n{verb} the {release}:\n");
+        let of_name = has_several.then(|| format!(" of {}", difference.name));
+        text += &format!("\n{verb} the {release}{}:\n", of_name.unwrap_or_default());
 
         let before = difference.before.unwrap_or_default();
         let after = difference.after.unwrap_or_default();

@@ -56,7 +56,7 @@ impl Import {
     pub(super) fn run(
         &self,
         node: &crate::options::Node,
-        propose: diwan_wire_admin::proposals::ProposeQuery,
+        propose: &diwan_wire_admin::proposals::ProposeQuery,
     ) -> Result {
         let timeout = std::time::Duration::from_millis(node.request_timeout);
         let import = self

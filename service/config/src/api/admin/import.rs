@@ -287,7 +287,9 @@ async fn commit_plans(configuration: &Configuration, plans: &mut [Plan]) -> Resu
             let outcome = &mut plans[index].outcome;
             outcome.status = TransferStatus::Conflict;
             outcome.omissions.push(match rejection {
-                Rejection::TooManyProposals => format!("everything: {rejection}"),
+                Rejection::TooManyProposals | Rejection::Secret(_) => {
+                    format!("everything: {rejection}")
+                }
                 _ => {
                     "everything, because another client has created it during the import".to_owned()
                 }
@@ -323,7 +325,7 @@ pub(super) async fn import_configs(
     call: ApiRequest,
 ) -> Reply<ConfigImportReport> {
     let ConfigImportQuery { overwrite, dry_run } = call.query()?;
-    let ProposeQuery { propose } = call.query()?;
+    let ProposeQuery { propose, .. } = call.query()?;
 
     let ConfigImport { namespaces, items } = call.json()?;
     if !configuration.is_ready().await {

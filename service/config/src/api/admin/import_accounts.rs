@@ -19,8 +19,8 @@ use diwan_wire_admin::namespaces::TransferStatus;
 use diwan_wire_admin::server::{ApiRequest, Reply};
 
 use crate::api::users::validate_name;
-use crate::api::{Configuration, FormatCheck, UnconfirmedRead};
-use crate::state::{Command, CommandResult};
+use crate::api::{Configuration, UnconfirmedRead};
+use crate::state::Command;
 
 fn omitted_outcome(status: TransferStatus, reason: impl ToString) -> ImportOutcome {
     ImportOutcome {
@@ -28,13 +28,6 @@ fn omitted_outcome(status: TransferStatus, reason: impl ToString) -> ImportOutco
         omissions: vec![reason.to_string()],
         ..ImportOutcome::default()
     }
-}
-
-fn existing_user_outcome() -> ImportOutcome {
-    omitted_outcome(
-        TransferStatus::Conflict,
-        "the user exists, and keeps the present password and permissions",
-    )
 }
 
 fn plan_user(stored: &Users, user: &ImportedUser) -> ImportOutcome {
@@ -52,7 +45,10 @@ fn plan_user(stored: &Users, user: &ImportedUser) -> ImportOutcome {
                 ..ImportOutcome::default()
             }
         }
-        Some(_) => existing_user_outcome(),
+        Some(_) => omitted_outcome(
+            TransferStatus::Conflict,
+            "the user exists, and keeps the present password and permissions",
+        ),
         None if !is_bcrypt_hash(&user.password_hash) => omitted_outcome(
             TransferStatus::Invalid,
             "the password is not a bcrypt hash with a cost of at most 14",
@@ -129,17 +125,6 @@ fn plan_role(
     outcome
 }
 
-async fn commit_changes(
-    configuration: &Configuration,
-    caller: &Principal,
-    changes: impl Iterator<Item = UserChange>,
-) -> Result<Vec<CommandResult>, ApiError> {
-    let check =
-        |change| configuration.check_change(caller, Command::Users(change), FormatCheck::Skip);
-    let commands = changes.map(check).collect::<Result<_, _>>()?;
-    Ok(configuration.commit_all(commands).await?)
-}
-
 fn has_duplicates<'a>(mut names: impl Iterator<Item = &'a String>) -> bool {
     let mut seen = BTreeSet::new();
     names.any(|name| !seen.insert(name))
@@ -168,29 +153,18 @@ pub(super) async fn import_accounts(
     configuration.require_import_support().await?;
 
     let stored = configuration.store.users();
-    let mut outcomes = Vec::from_iter(users.iter().map(|user| plan_user(&stored, user)));
-
-    // The users are created first, so that one whose name is taken meanwhile gets no rights.
-    if !dry_run {
-        let new_indexes = Vec::from_iter((0..users.len()).filter(|index| outcomes[*index].written));
-        let creations = Vec::from_iter(new_indexes.iter().map(|index| UserChange::Create {
-            name: users[*index].name.clone(),
-            password: users[*index].password_hash.clone(),
-            secret: random_token(),
-        }));
-        let results = commit_changes(&configuration, caller, creations.into_iter()).await?;
-        for (index, result) in new_indexes.into_iter().zip(results) {
-            if result.is_err() {
-                outcomes[index] = existing_user_outcome();
-            }
-        }
-    }
+    let outcomes = Vec::from_iter(users.iter().map(|user| plan_user(&stored, user)));
 
     let mut created = BTreeSet::new();
     let mut changes = Vec::new();
     for (user, outcome) in users.iter().zip(&outcomes) {
         if outcome.written {
             created.insert(&*user.name);
+            changes.push(UserChange::Create {
+                name: user.name.clone(),
+                password: user.password_hash.clone(),
+                secret: random_token(),
+            });
             changes.extend(user.admin.then(|| UserChange::Put {
                 name: user.name.clone(),
                 password: None,
@@ -202,14 +176,13 @@ pub(super) async fn import_accounts(
         }
     }
 
-    let stored = configuration.store.users();
     let plan = |role| plan_role(&stored, &created, role, &mut changes);
     let role_outcomes = roles.iter().map(plan).collect();
-    if !dry_run {
-        let results = commit_changes(&configuration, caller, changes.into_iter()).await?;
-        if let Some(error) = results.into_iter().find_map(Result::err) {
-            return Err(crate::api::ChangeError::from(error).into());
-        }
+    // In one batch, a failure cannot leave users without their roles, and a user whose name is taken
+    // meanwhile gets no rights.
+    if !dry_run && !changes.is_empty() {
+        let batch = Command::Batch(changes.into_iter().map(Command::Users).collect());
+        configuration.apply_change(caller, batch).await?;
     }
 
     Ok(Json(AccountImportReport {

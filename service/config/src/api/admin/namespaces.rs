@@ -26,6 +26,7 @@ pub(super) async fn list_namespaces(
     let caller = call.extension::<Principal>()?;
     let query = call.list_query()?;
     let approvals = configuration.approvals();
+    let secrets = configuration.secrets();
     let mut namespaces = configuration.namespaces(caller);
 
     // The descriptions are stored in `public`. A user sees those of the user's own namespaces, also
@@ -34,6 +35,7 @@ pub(super) async fn list_namespaces(
     let known_ids = descriptions
         .keys()
         .chain(&approvals.protected)
+        .chain(&secrets.enabled)
         .map(String::as_str);
     for id in known_ids.chain(caller.namespaces()) {
         namespaces.entry(id.to_owned()).or_default();
@@ -45,6 +47,7 @@ pub(super) async fn list_namespaces(
         let (NamespaceDescription { name, description }, version) =
             descriptions.get(&id).cloned().unwrap_or_default();
         let protected = approvals.protects(&id);
+        let enables_secrets = secrets.enabled.contains(&id);
         let id = if id.is_empty() {
             "public".to_owned()
         } else {
@@ -57,6 +60,7 @@ pub(super) async fn list_namespaces(
             description,
             configs,
             protected,
+            secrets: enables_secrets,
             version,
         }
     });

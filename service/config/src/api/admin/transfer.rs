@@ -14,11 +14,12 @@ use diwan_wire_admin::namespaces::{
     CloneItems, ConflictPolicy, ExportQuery, TransferEntry, TransferQuery, TransferReport,
     TransferStatus,
 };
+use diwan_wire_admin::proposals::ProposeQuery;
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode};
 
 use super::proposals::propose_if_requested;
-use super::{describe_live, resolve_author};
+use super::{describe_live, namespace_from_path, resolve_author};
 use crate::api::export_format::{self, NOT_UTF8, UPLOAD_BYTES_MAX};
 use crate::api::namespaces::is_description;
 use crate::api::users::stored_namespace;
@@ -37,7 +38,7 @@ struct TransferCandidate {
 
 /// Returns the namespace in the request's path, if the caller may change all of its groups.
 fn writable_namespace(call: &ApiRequest) -> Result<String, ApiError> {
-    let namespace = Key::new(call.path_parameter("namespace"), "group", "id")?.namespace;
+    let namespace = namespace_from_path(call)?;
     let caller = call.extension::<Principal>()?;
     caller.write(Items::all(ItemKind::Config, &namespace))?;
     Ok(namespace)
@@ -173,7 +174,7 @@ pub(super) async fn clone_items(
 /// Validates a candidate. `seen` has the keys of the earlier candidates.
 fn validate_candidate(
     configuration: &Configuration,
-    namespace: &str,
+    (caller, namespace): (&Principal, &str),
     candidate: TransferCandidate,
     seen: &mut BTreeSet<Key>,
 ) -> Result<Publish, Box<dyn std::error::Error>> {
@@ -191,6 +192,7 @@ fn validate_candidate(
         content: candidate.content,
     };
     configuration.validate_content(&publish, FormatCheck::Skip)?;
+    configuration.check_secret_use(caller, &Command::Publish(publish.clone()))?;
     Ok(publish)
 }
 
@@ -220,8 +222,13 @@ async fn publish_candidates(
         };
         candidate.about.author = resolve_author(call, String::new())?;
 
-        match validate_candidate(configuration, &namespace, candidate, &mut validated_keys)
-            .map_err(|error| error.to_string())
+        match validate_candidate(
+            configuration,
+            (caller, &namespace),
+            candidate,
+            &mut validated_keys,
+        )
+        .map_err(|error| error.to_string())
         {
             Err(error) => (entry.status, entry.error) = (TransferStatus::Invalid, Some(error)),
             Ok(mut publish) => {
@@ -257,8 +264,29 @@ async fn publish_candidates(
             || entry.status == TransferStatus::Conflict && policy == ConflictPolicy::Abort
     });
 
+    if dry_run || report.aborted {
+        return Ok(Json(report));
+    }
+
+    if publishes.len() > 1 && call.query::<ProposeQuery>()?.propose {
+        let changes = publishes.iter().map(|(_, it)| Command::Publish(it.clone()));
+        let proposal = propose_if_requested(call, Command::Batch(changes.collect()))?;
+        match configuration
+            .apply_with_check(caller, proposal, FormatCheck::Skip)
+            .await
+        {
+            // Separate proposals are still possible.
+            Err(ChangeError::BatchTooLarge | ChangeError::NotUpgraded) => {}
+            result => {
+                result?;
+                report.proposed = publishes.len();
+                return Ok(Json(report));
+            }
+        }
+    }
+
     for (index, publish) in publishes {
-        if dry_run || report.aborted {
+        if report.aborted {
             break;
         }
         let command = propose_if_requested(call, Command::Publish(publish))?;

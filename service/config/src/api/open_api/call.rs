@@ -139,7 +139,7 @@ impl Error {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         let kind = match failure.code {
-            Code::NotFound => NOT_FOUND,
+            Code::NotFound | Code::NoResource => NOT_FOUND,
             Code::BadParameter | Code::TooLarge | Code::TooMany => {
                 (20002, "parameter validate error")
             }
@@ -190,7 +190,7 @@ impl IntoResponse for Error {
 /// middleware that counts rejections.
 pub(in crate::api) fn rejection_response(failure: Failure) -> Response {
     let status = match failure.code {
-        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::NotFound | Code::NoResource => StatusCode::NOT_FOUND,
         Code::Forbidden => StatusCode::FORBIDDEN,
         Code::BadParameter | Code::TooLarge | Code::TooMany => StatusCode::BAD_REQUEST,
         Code::Conflict => StatusCode::CONFLICT,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::http::HeaderName;
 use axum::response::IntoResponse as _;
 use diwan_core_auth::Readable;
-use diwan_wire_nacos::Code;
+use diwan_wire_nacos::{Code, Failure};
 use serde::Serialize;
 
 use super::call::{ApiVersion, Error, NOT_FOUND, OpenApiCall, Reply, envelope_response};
@@ -24,8 +24,12 @@ use crate::state::{About, Audience, Command, Item, KeptMetadata, Key, Publish, R
 async fn find_release(call: &OpenApiCall) -> Result<Option<Release>, Error> {
     let key = call.readable_key()?;
     let client = call.client();
-    let lookup = || call.configuration.release(&key, &client);
-    Ok(call.configuration.find(lookup).await?)
+    let lookup = || {
+        call.configuration
+            .served_release(&call.caller, &key, &client)
+    };
+    let release = call.configuration.find(lookup).await?;
+    Ok(release.transpose().map_err(Failure::from)?)
 }
 
 fn config_not_found() -> Error {
@@ -222,6 +226,36 @@ pub(super) async fn publish_config(call: OpenApiCall) -> Reply {
         }
         Err(failure) => Err(failure.into()),
     }
+}
+
+/// Publishes the live content with another description or other tags.
+pub(super) async fn update_metadata(call: OpenApiCall) -> Reply {
+    call.caller.write(call.key()?)?;
+    let (key, item) = find_item(&call, |item| item.live.is_some()).await?;
+    let live = item
+        .and_then(|item| item.live.clone())
+        .ok_or_else(config_not_found)?;
+
+    let parameter = |name: &str| call.parameters.find(name);
+    let (about, kept) = release_metadata(parameter, &call.caller, &call.client());
+    let publish = Command::Publish(Publish {
+        key: Key::clone(&key),
+        about,
+        kept: KeptMetadata {
+            tags: kept.tags,
+            description: parameter("desc").is_none(),
+            application: true,
+            kind: true,
+            encrypted_data_key: true,
+        },
+        expected_md5: Some(live.md5),
+        gray: None,
+        content: live.content,
+    });
+    call.configuration
+        .apply_change(&call.caller, publish)
+        .await?;
+    Ok(call.version.respond(true))
 }
 
 /// Succeeds if the caller could publish the configuration. The dry run of a migration uses it, and

@@ -10,6 +10,7 @@ use axum::Router;
 use axum::response::IntoResponse as _;
 use axum::routing::{get, post};
 use diwan_core_auth::Role;
+use diwan_wire_nacos::{Code, Failure};
 use serde::Serialize;
 use serde_json::json;
 
@@ -231,6 +232,10 @@ fn queried_clients(call: &OpenApiCall) -> Result<(&str, Option<String>), Error> 
         return Ok((ip, None));
     }
     let key = call.key()?;
+    if call.configuration.secrets().covers(&key.namespace) {
+        let message = "the content that clients hold is not shown in a namespace with secrets";
+        return Err(Failure::new(Code::Forbidden, message).into());
+    }
     let namespace = call.version.display_namespace(&key.namespace);
     let name = format!("{}+{}+{namespace}", key.data_id, key.group);
     Ok((ip, Some(name.trim_end_matches('+').to_owned())))

@@ -4,6 +4,7 @@
 //! parameter names and response envelopes.
 
 mod accounts;
+mod ai;
 mod call;
 mod capacity;
 mod cluster;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::middleware::from_fn;
-use axum::routing::{delete, get, post};
+use axum::routing::{delete, get, post, put};
 
 use super::{Configuration, SharedConfiguration};
 use call::{OpenApiCall, Reply, wrap_errors_in_envelope};
@@ -37,6 +38,7 @@ pub fn nacos_router(configuration: Configuration) -> Router {
         .merge(history::history_routes())
         .merge(namespaces::namespace_routes())
         .merge(accounts::account_routes())
+        .merge(ai::ai_routes())
         .merge(cluster::cluster_routes())
         .merge(loader::loader_routes())
         .merge(capacity::capacity_routes())
@@ -89,6 +91,10 @@ fn config_routes() -> Router<SharedConfiguration> {
         .route(
             "/nacos/v3/admin/cs/config",
             write_routes.get(configs::read_details),
+        )
+        .route(
+            "/nacos/v3/admin/cs/config/metadata",
+            put(configs::update_metadata),
         )
         .route(
             "/nacos/v3/admin/cs/config/list",

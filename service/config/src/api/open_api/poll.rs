@@ -78,7 +78,7 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
 
     loop {
         let outdated = configuration
-            .check_outdated(&client, &client_values)
+            .check_outdated((&call.caller, &client), &client_values)
             .await?;
         let changed = keys
             .iter()

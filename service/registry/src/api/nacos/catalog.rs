@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use diwan_core_auth::{Principal, Readable, Writable};
 use diwan_core_cold::{ColdCollect as _, ColdSort as _};
+use diwan_service_role::ConfigService;
 use diwan_wire_admin::catalog::{
     self as api, Catalog, CatalogQuery, CatalogService, EditEndpoint, EndpointList, EndpointQuery,
 };
@@ -43,11 +44,33 @@ impl From<super::error::ApiError> for ApiError {
 
 impl RegistryContext {
     /// Returns the services that have instances or subscribers or were created explicitly.
-    fn catalog_names(&self) -> Vec<ServiceName> {
+    fn catalog_names(&self, configs: Option<&dyn ConfigService>) -> Vec<ServiceName> {
         let registry = self.registry.borrow();
         let created = self.nacos.services.borrow();
-        let names = registry.services_in_use().chain(created.names());
-        names
+        let published = BTreeSet::from_iter(registry.published_services());
+
+        // Dubbo's consumers subscribe to an interface even if only its application registers.
+        let is_served_by_application = |service: &ServiceName| {
+            let interface = service
+                .data_id
+                .strip_prefix("providers:")?
+                .split(':')
+                .next()?;
+            let name = NacosName::from_service(service);
+            let applications = configs?.value(&name.namespace, "mapping", interface)?;
+            let to_service = |app| NacosName::new(&name.namespace, &name.group, app).to_service();
+            Some(
+                applications
+                    .split(',')
+                    .any(|app| published.contains(&to_service(app))),
+            )
+        };
+        let in_use = registry.services_in_use().filter(|service| {
+            published.contains(service) || is_served_by_application(service) != Some(true)
+        });
+
+        in_use
+            .chain(created.names())
             .filter(|name| name.group != SETTINGS_GROUP && name.group != STATUS_GROUP)
             .cloned()
             .collect()
@@ -151,8 +174,9 @@ pub(in crate::api) async fn list_catalog_services(
         .with_limit_bounds(DEFAULT_LIMIT, usize::MAX);
     let order = SortOrder::parse(&filter.sort, &SORT_FIELDS)?;
 
+    let configs = http.configs.service.get().cloned();
     let names = http
-        .run_on_registry(|shared| Ok(shared.catalog_names()))
+        .run_on_registry(move |shared| Ok(shared.catalog_names(configs.as_deref())))
         .await?;
     let mut names: Vec<_> = names
         .iter()

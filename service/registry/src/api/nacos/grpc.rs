@@ -144,17 +144,17 @@ impl RegistryHttp {
         })
     }
 
-    async fn change_persistent_instance(
+    pub(crate) async fn change_persistent_instance(
         &self,
         caller: &Principal,
         request: InstanceRequest,
-    ) -> Result<Payload, ApiError> {
+    ) -> Result<Payload, Failure> {
         let name =
             instance_name(&request).authorize_registration(caller, &self.registry.registrants)?;
         match &*request.r#type {
             REGISTER => self.register_persistent(&name, request.instance).await?,
             DEREGISTER => self.deregister_persistent(&name, request.instance).await?,
-            request_type => return Err(unsupported_request_error(request_type)),
+            request_type => return Err(unsupported_request_error(request_type).into()),
         }
         Ok(instance_response("InstanceResponse", &request.r#type))
     }

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use diwan_core_auth::Readable;
+use diwan_core_auth::{Principal, Readable};
 use diwan_core_rollout::Viewpoint;
-use diwan_wire_nacos::{Instance, ServiceInfo, Timeouts};
+use diwan_wire_nacos::{Failure, Instance, ItemName, ServiceInfo, Timeouts};
 
-use super::RegistryContext;
 use super::identity::{Endpoint, RegistrationKind};
 use super::names::NacosName;
+use super::{RegistryContext, RegistryHttp};
 use crate::state::RegistId;
 
 /// The part of a service that a client asks for.
@@ -19,6 +19,31 @@ pub(super) struct Selection {
     /// Comma-separated cluster names, or empty for all clusters.
     pub(super) clusters: String,
     pub(super) healthy_only: bool,
+}
+
+impl RegistryHttp {
+    pub(crate) async fn list_instances_of(
+        &self,
+        caller: &Principal,
+        service: &ItemName,
+    ) -> Result<Vec<Instance>, Failure> {
+        let name = NacosName::new(&service.namespace, &service.group, &service.name)
+            .authorize_read(caller)?;
+        let list = self.query_when_serving(move |shared| {
+            Ok(shared.service_info(&name, &Selection::default(), &Viewpoint::default()))
+        });
+        Ok(list.await?.hosts)
+    }
+
+    pub(crate) async fn list_all_services(&self) -> Result<Vec<ItemName>, Failure> {
+        let names = self.query_when_serving(|shared| Ok(shared.service_names(|_| true)));
+        let to_item = |name: NacosName| ItemName {
+            namespace: name.namespace_id().to_owned(),
+            group: name.group,
+            name: name.service,
+        };
+        Ok(names.await?.into_iter().map(to_item).collect())
+    }
 }
 
 impl RegistryContext {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use diwan_core_auth::Writable;
-use diwan_wire_nacos::Instance;
+use diwan_wire_nacos::{Instance, MCP_ENDPOINTS_GROUP};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -43,13 +43,21 @@ pub(super) struct ClusterSettings {
     pub(super) metadata: BTreeMap<String, String>,
 }
 
+/// The default for the fixed addresses of MCP servers, which a node need not be able to reach.
+///
+/// Source: alibaba/nacos:ai/src/main/java/com/alibaba/nacos/ai/service/McpEndpointOperationService.java
+static UNCHECKED_CLUSTER: ClusterSettings = ClusterSettings {
+    checker: Checker::None,
+    port: 80,
+    uses_instance_port: true,
+    metadata: BTreeMap::new(),
+};
+
 impl Default for ClusterSettings {
     fn default() -> Self {
         Self {
             checker: Checker::default(),
-            port: 80,
-            uses_instance_port: true,
-            metadata: BTreeMap::new(),
+            ..UNCHECKED_CLUSTER.clone()
         }
     }
 }
@@ -89,7 +97,11 @@ impl StoredServices {
     }
 
     pub(super) fn cluster(&self, service: &ServiceName, cluster: &str) -> Option<&ClusterSettings> {
-        self.clusters.get(service)?.get(cluster)
+        let stored = self
+            .clusters
+            .get(service)
+            .and_then(|clusters| clusters.get(cluster));
+        stored.or_else(|| (service.group == MCP_ENDPOINTS_GROUP).then_some(&UNCHECKED_CLUSTER))
     }
 }
 
