@@ -29,6 +29,8 @@ pub(super) fn public_cluster_routes() -> Router<SharedConfiguration> {
         .route("/nacos/v3/admin/core/state", get(server_state))
         .route("/nacos/v3/admin/core/state/liveness", get(liveness_probe))
         .route("/nacos/v3/admin/core/state/readiness", get(readiness_probe))
+        // The maintainer client 3.2 uses this path.
+        .route("/nacos/v3/admin/core/ops/readiness", get(readiness_probe))
         .route("/nacos/serverlist", get(server_list))
         .route("/nacos/actuator/health", get(actuator_health))
 }
@@ -114,7 +116,7 @@ async fn actuator_health(
 /// their requests.
 fn nacos_release(version: ApiVersion) -> &'static str {
     match version {
-        ApiVersion::V3 => "3.0.3",
+        ApiVersion::V3 => "3.1.0",
         _ => "2.4.3",
     }
 }

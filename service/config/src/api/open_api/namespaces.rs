@@ -60,7 +60,7 @@ struct Namespace {
     quota: u32,
     /// Number of configurations that the caller may read.
     config_count: usize,
-    /// 0 for the public namespace, and 2 for any other.
+    /// 0 for the public namespace. Any other has 2 in Nacos 2, and 1 in Nacos 3.
     r#type: u8,
 }
 
@@ -74,7 +74,11 @@ fn readable_namespaces(call: &OpenApiCall) -> BTreeMap<String, Namespace> {
                 namespace_desc: description,
                 quota: QUOTA,
                 config_count,
-                r#type: if id.is_empty() { 0 } else { 2 },
+                r#type: match call.version {
+                    _ if id.is_empty() => 0,
+                    ApiVersion::V3 => 1,
+                    _ => 2,
+                },
             };
             (id, namespace)
         };
