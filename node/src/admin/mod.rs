@@ -233,8 +233,12 @@ impl Admin {
             meta_group,
             ..
         } = self;
-        let running = self.roles.iter().filter_map(|role| role.running.get());
-        let mut role_problems = Vec::from_iter(running.flat_map(|role| role.problems()));
+        let mut role_problems = Vec::new();
+        for state in self.roles.iter() {
+            if let Some(running) = state.running.get() {
+                role_problems.extend(running.problems().await);
+            }
+        }
         if self.pause.is_paused_copy().await {
             let problem = "this restored copy is paused, so it runs no jobs, sagas, transactions, \
                            alerts, scrapes or scheduled backups; `diwan resume` starts them";

@@ -102,8 +102,8 @@ pub trait Running: Send + Sync {
 
     /// Describes each reason for which the role rejects its clients' requests although its logs
     /// work. The cluster's status lists them.
-    fn problems(&self) -> Vec<String> {
-        Vec::new()
+    fn problems(&self) -> Task<'_, Vec<String>> {
+        Box::pin(async { Vec::new() })
     }
 
     /// Describes each credential of the role that allows more than its holders may need, and the

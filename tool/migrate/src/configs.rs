@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use diwan_service_config::api::{CONTENT_BYTES_MAX, ChangeError};
 use diwan_service_config::find_warning;
 use diwan_service_config::state::Key;
+use diwan_service_config::state::has_placeholder;
 
 use crate::Error;
 use crate::compare::{AgreedDigests, TargetObject};
@@ -122,8 +123,14 @@ impl ConfigCopier<'_> {
             }
 
             let warning = source.as_ref().and_then(|release| {
-                let problem = find_warning(&release.kind, &name.config.data_id, &release.content)?;
-                let warning = format!("applications may fail to load it: {problem}");
+                let warning =
+                    match find_warning(&release.kind, &name.config.data_id, &release.content) {
+                        Some(problem) => format!("applications may fail to load it: {problem}"),
+                        None if has_placeholder(&release.content) => {
+                            "it has ${secret:...}, and secrets are not copied".to_owned()
+                        }
+                        None => return None,
+                    };
                 Some(Step::report(
                     name.kind(),
                     &name.config,

@@ -102,6 +102,35 @@ async fn an_existing_version_changes_only_with_an_approval() {
 }
 
 #[tokio::test]
+async fn a_version_that_returns_after_its_approved_deletion_has_only_its_new_address() {
+    let root = tempfile::tempdir().unwrap();
+    let node = start_protected(root.path());
+    let app = NacosClient::connect(&node, "app").await;
+    let release_at = async |port: &str| {
+        let mut release = mcp_release("1");
+        release["endpointSpecification"] =
+            json!({ "type": "DIRECT", "data": { "address": "10.0.0.1", "port": port } });
+        app.call("ReleaseMcpServerRequest", release).await
+    };
+    let path = "/config/v1/ai-services/prod/mcp/weather";
+
+    release_at("80").await;
+    let admin = bearer_auth(&node.log_in("admin").await);
+    let console = node.connect("console.listen").await;
+    let proposed = console
+        .send(&format!("DELETE {path}?propose=true"), &admin, "")
+        .await;
+    let id = &serde_json::from_str::<Value>(&proposed.text()).unwrap()["revision"];
+    node.add_user("reviewer", json!({}), &["prod"]);
+    let reviewer = bearer_auth(&node.log_in("reviewer").await);
+    let approval = format!("POST /config/v1/proposals/{id}/approve");
+    assert_eq!(console.send(&approval, &reviewer, "").await.status, 200);
+
+    release_at("81").await;
+    assert_eq!(node.server.get(path)["endpoints"], json!(["10.0.0.1:81"]));
+}
+
+#[tokio::test]
 async fn a_fuzzy_watch_reports_only_readable_names() {
     let root = tempfile::tempdir().unwrap();
     let node = LoginNode::start(root.path(), ALL_LOGINS, &[]);

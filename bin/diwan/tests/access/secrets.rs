@@ -162,6 +162,8 @@ async fn no_route_shows_a_value_or_its_digest_to_another_account() {
         listen_with(&editor, "wrong").await
     );
     assert_eq!(fixture.read_as("editor").await["errorCode"], 403);
+    listen_with(&editor, &content).await;
+    assert_eq!(node.server.get(&format!("{ITEM}/watchers"))["current"], 1);
 
     assert_no_file_has(fixture.root.path(), VALUE);
 }
@@ -245,17 +247,15 @@ async fn a_change_that_clients_could_not_use_is_rejected() {
         fixture.assert_rejected(request, &body, reason);
     }
 
-    let mut write_back = config_request();
-    write_back["content"] = format!("{}size: 5\n", content_with(VALUE)).into();
     let order = NacosClient::connect(&fixture.node, "order").await;
-    let response = order.call("ConfigPublishRequest", write_back).await;
-    assert!(
-        response["message"]
-            .as_str()
-            .unwrap()
-            .contains("in its place"),
-        "{response}"
-    );
+    for (data_id, value) in [("order.yaml", "an earlier value"), ("copy.yaml", VALUE)] {
+        let mut write_back = config_request();
+        write_back["dataId"] = data_id.into();
+        write_back["content"] = content_with(value).into();
+        let response = order.call("ConfigPublishRequest", write_back).await;
+        let message = response["message"].as_str().unwrap_or_default();
+        assert!(message.contains("in its place"), "{response}");
+    }
 
     fixture.node.publish("prod/default/order.yaml", "a: 1");
     fixture
@@ -297,4 +297,62 @@ async fn a_key_rotates_and_a_node_without_it_serves_an_error() {
         fixture.read_as("order").await["content"],
         content_with(VALUE)
     );
+}
+
+#[tokio::test]
+async fn a_proposal_survives_the_change_of_a_secret() {
+    let fixture = Fixture::start();
+    let node = &fixture.node;
+    let version = &node.server.get(ITEM)["revision"];
+    let editor = bearer_auth(&node.log_in("editor").await);
+    let request = format!("PUT {ITEM}?propose=true&expected_version={version}");
+    let body = json!({ "content": format!("{TEMPLATE}size: 5\n") }).to_string();
+    let console = node.connect("console.listen").await;
+    let proposed = console.send(&request, &editor, body).await.text();
+    let id = &serde_json::from_str::<Value>(&proposed).unwrap()["revision"];
+
+    node.admin_request(SECRET, &json!({ "value": "second" }));
+    let reviewer = bearer_auth(&node.log_in("admin").await);
+    let approval = format!("POST /config/v1/proposals/{id}/approve");
+    assert_eq!(console.send(&approval, &reviewer, "").await.status, 200);
+    let content = fixture.read_as("order").await["content"].take();
+    assert_eq!(content, "password: second\nsize: 5\n");
+}
+
+#[tokio::test]
+async fn the_credential_of_an_mcp_server_needs_a_writer_and_reaches_only_its_gateway() {
+    let fixture = Fixture::start();
+    let node = &fixture.node;
+    node.admin_request(
+        SECRET,
+        &json!({ "configs": ["default/order*", "mcp-tools/*"] }),
+    );
+    node.add_user("app", json!({}), &[]);
+    node.admin_request(
+        "PUT /config/v1/users/app/grants/prod/*",
+        &json!({ "register": true }),
+    );
+
+    for (user, expected_code) in [("app", 403), ("editor", 0)] {
+        let release = json!({
+            "namespaceId": "prod",
+            "serverSpecification": { "name": "pay", "protocol": "stdio", "version": "1" },
+            "toolSpecification": { "securitySchemes": [{ "defaultCredential": "${secret:db}" }] },
+        });
+        let client = NacosClient::connect(node, user).await;
+        let response = client.call("ReleaseMcpServerRequest", release).await;
+        assert_eq!(response["errorCode"], expected_code, "{response}");
+    }
+
+    let nacos = node.connect("config.nacos").await;
+    for (user, expected) in [
+        ("order", VALUE),
+        ("editor", "${secret:db}"),
+        ("app", "may not receive"),
+    ] {
+        let headers = bearer_auth(&node.log_in(user).await);
+        let request = "GET /nacos/v3/admin/ai/mcp?namespaceId=prod&mcpName=pay";
+        let response = nacos.send(request, &headers, "").await.text();
+        assert!(response.contains(expected), "{user}: {response}");
+    }
 }

@@ -445,7 +445,7 @@ pub(super) async fn update_listeners(
         }
         // Register the listener before comparing MD5s, so that a change in between is not missed.
         let client_value = ClientValue {
-            md5: context.md5.clone(),
+            md5: configuration.recorded_md5(caller, &key, &context.md5),
             namespace: context.tenant.clone(),
         };
         session.watcher.watch_key(key.clone(), client_value);

@@ -15,11 +15,12 @@ use diwan_wire_nacos::{Code, Failure};
 use parking_lot::Mutex;
 
 use super::keyring::Keyring;
+use super::nodes::NodeQuery;
 use super::{CONTENT_BYTES_MAX, Configuration};
 use crate::format::{SubstitutionError, check_substitution};
 use crate::state::{
-    Command, Key, Release, Secret, SecretRejection, Secrets, has_placeholder, md5_of,
-    replace_placeholders,
+    Command, Key, Publish, Release, Secret, SecretRejection, Secrets, has_placeholder, md5_of,
+    placeholder_names, replace_placeholders,
 };
 
 const KEY_FILE_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,6 +30,8 @@ const CACHE_BYTES_MAX: usize = 32 << 20;
 const CACHE_ENTRY_BYTES: usize = 128;
 /// Stands in lists for the MD5 of a content with earlier values of its secrets.
 const OUTDATED_MD5: &str = "outdated";
+/// A shorter value, such as `root`, also occurs in contents that do not disclose it.
+const SEARCHED_VALUE_BYTES_MIN: usize = 8;
 
 /// The reason why the placeholders of a configuration cannot be replaced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +55,11 @@ pub enum SecretError {
     TooLarge(Key),
     #[error("the content has the value of the secret {0}: write ${{secret:{0}}} in its place")]
     ClearText(String),
+    #[error(
+        "an account that receives the secret {0} cannot remove its placeholder: keep \
+         ${{secret:{0}}} in its place, or publish with another account"
+    )]
+    RemovedPlaceholder(String),
 }
 
 impl From<SecretError> for Failure {
@@ -166,6 +174,35 @@ impl Configuration {
             }
         }
         Ok(())
+    }
+
+    /// Describes each responding node that lacks the key of a secret.
+    pub(crate) async fn describe_missing_keys(&self) -> Vec<String> {
+        let secrets = self.secrets();
+        let own_ids = Vec::from_iter(self.keyring().ids().map(str::to_owned));
+        let mut keys = vec![("this node".to_owned(), own_ids)];
+        if let Some(nodes) = self
+            .nodes
+            .as_ref()
+            .filter(|_| secrets.all().next().is_some())
+        {
+            let responses = nodes.query_others(&*nodes.node_caller, &NodeQuery::SecretKeys);
+            for (node, response) in responses.await {
+                keys.extend(response.map(|ids| (format!("the node {node}"), ids)));
+            }
+        }
+
+        let problems = keys.into_iter().filter_map(|(node, ids)| {
+            let unreadable = secrets
+                .all()
+                .filter(|(.., it)| !ids.contains(&it.value.key_id));
+            let count = Some(unreadable.count()).filter(|count| *count > 0)?;
+            Some(format!(
+                "config.secret_key_file of {node} lacks the key of {count} of the secrets, so it \
+                 does not serve their configurations"
+            ))
+        });
+        problems.collect()
     }
 
     /// Returns the number of secrets whose key this node lacks.
@@ -285,6 +322,36 @@ impl Configuration {
         }))
     }
 
+    /// Returns the MD5 that is recorded for a listener. It is hidden unless `caller` can have the
+    /// content, because a list would otherwise confirm a guess.
+    pub(super) fn recorded_md5(
+        &self,
+        caller: &Principal,
+        key: &Readable<Key>,
+        md5: &str,
+    ) -> String {
+        let secrets = self.secrets();
+        if md5.is_empty() || !secrets.covers(&key.namespace) {
+            return md5.to_owned();
+        }
+
+        let item = self.item(key).unwrap_or_default();
+        let is_received = |release: &Release| {
+            let may_receive = |secret: &&Secret| self.may_receive(Recipient::Nacos(caller), secret);
+            let used = secrets.used_by(key, &release.content);
+            used.is_ok_and(|used| !used.is_empty() && used.values().all(may_receive))
+                && self.has_replaced_md5(&secrets, key, release, md5)
+        };
+        let is_known = item.releases().any(|release| release.md5 == md5)
+            || item.served_releases().any(is_received);
+        if is_known { md5 } else { OUTDATED_MD5 }.to_owned()
+    }
+
+    fn has_replaced_md5(&self, secrets: &Secrets, key: &Key, release: &Release, md5: &str) -> bool {
+        let replaced = self.replaced_content(secrets, key, release);
+        replaced.is_ok_and(|(_, replaced_md5)| replaced_md5 == md5)
+    }
+
     /// Returns the MD5 that lists show for a client's content. The real one would allow guessing
     /// a password, so that of the stored release takes its place.
     pub(super) fn listed_md5(&self, key: &Key, client_md5: String) -> String {
@@ -304,9 +371,7 @@ impl Configuration {
 
         let is_held = |release: &&Release| {
             has_placeholder(&release.content)
-                && self
-                    .replaced_content(&secrets, key, release)
-                    .is_ok_and(|(_, md5)| md5 == client_md5)
+                && self.has_replaced_md5(&secrets, key, release, &client_md5)
         };
         let held = item.served_releases().find(is_held);
         held.map_or(OUTDATED_MD5, |release| &release.md5).to_owned()
@@ -350,16 +415,50 @@ impl Configuration {
         if has_placeholder(content) {
             self.insert_secrets(&secrets, key, (&about.kind, content))?;
         }
+        Ok(())
+    }
 
-        // A script that reads, edits and publishes would store the clear text. Only a recipient's
-        // content is searched, because the result would confirm anyone else's guess.
-        let remaining = secrets.used_by(key, content)?;
-        for name in item.secret_names() {
-            if let Some(secret) = secrets.get(&key.namespace, name)
-                && !remaining.contains_key(name)
-                && self.may_receive(Recipient::Nacos(caller), secret)
-                && content.contains(&self.decrypt_secret(&key.namespace, name, secret)?)
+    /// Fails if a recipient publishes what it has read, as a script that edits or copies does. No
+    /// other account's content is searched, because the result would confirm its guess.
+    pub(super) fn check_no_disclosure(
+        &self,
+        caller: &Principal,
+        publish: &Publish,
+    ) -> Result<(), SecretError> {
+        let secrets = self.secrets();
+        let mut received = secrets
+            .all()
+            .filter(|(.., secret)| self.may_receive(Recipient::Nacos(caller), secret))
+            .peekable();
+        if received.peek().is_none() {
+            return Ok(());
+        }
+
+        let Publish { key, content, .. } = publish;
+        let item = caller
+            .read(key.clone())
+            .ok()
+            .and_then(|key| self.item(&key));
+        let live = item.as_ref().and_then(|item| item.live.as_ref());
+        let names_in = |content| placeholder_names(content).unwrap_or_default();
+        let previous_names = live.map(|live| names_in(&live.content)).unwrap_or_default();
+        let remaining_names = names_in(content);
+
+        for (namespace, name, secret) in received {
+            // The content may have an earlier value, which is not kept.
+            if namespace == key.namespace
+                && secrets.enabled.contains(namespace)
+                && previous_names.contains(&name)
+                && !remaining_names.contains(&name)
             {
+                return Err(SecretError::RemovedPlaceholder(name.to_owned()));
+            }
+
+            let value = self
+                .decrypt_secret(namespace, name, secret)
+                .unwrap_or_default();
+            let is_new = live.is_none_or(|live| !live.content.contains(&value));
+            if value.len() >= SEARCHED_VALUE_BYTES_MIN && is_new && content.contains(&value) {
                 return Err(SecretError::ClearText(name.to_owned()));
             }
         }

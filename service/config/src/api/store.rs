@@ -218,6 +218,7 @@ impl Configuration {
         format_check: FormatCheck,
     ) -> Result<CheckedCommand, ChangeError> {
         self.authorize(caller, &command)?;
+        self.check_disclosures(caller, &command)?;
 
         if let Command::Batch(changes) | Command::Register(changes) = command.innermost_mut() {
             for change in changes {
@@ -232,6 +233,19 @@ impl Configuration {
 
         self.complete_change(caller, command.innermost_mut(), format_check)?;
         Ok(CheckedCommand(command))
+    }
+
+    /// What an application writes about itself may name its database, and must never be rejected.
+    fn check_disclosures(&self, caller: &Principal, command: &Command) -> Result<(), SecretError> {
+        for change in command.innermost().changes() {
+            if let Command::Publish(publish) = change.innermost()
+                && let Err(error) = self.check_no_disclosure(caller, publish)
+                && !self.store.0.state().lock().is_self_description(change)
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     /// Validates the content of a single command, and fills in the metadata that it keeps.
@@ -417,11 +431,9 @@ impl Configuration {
             .or_else(|| self.find_unreplaced_placeholder(key, content))
     }
 
-    /// Warns about a placeholder that stays as it is, if the cluster uses secrets elsewhere.
+    /// Warns about a placeholder that stays as it is.
     fn find_unreplaced_placeholder(&self, key: &Key, content: &str) -> Option<FormatError> {
-        let secrets = self.secrets();
-        let is_unused = secrets.enabled.is_empty() && !secrets.covers(&key.namespace);
-        if is_unused || secrets.enabled.contains(&key.namespace) {
+        if !has_placeholder(content) || self.secrets_enabled_in(&key.namespace).is_some() {
             return None;
         }
 

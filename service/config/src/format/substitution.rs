@@ -2,6 +2,9 @@
 //!
 //! Valid syntax is not enough: YAML ends a plain value at ` #`, and a properties file drops a
 //! backslash. No error of this module quotes a value or a parser's message about one.
+//!
+//! An editor chooses the template and sees the result. So no check may compare a value with the
+//! template's text, as a parser does with duplicate keys and closing tags.
 
 use std::collections::BTreeMap;
 
@@ -60,6 +63,7 @@ const FORMATS: [Format; 5] = [
         advice: "use a value without <, &, line breaks and the quotes around the placeholder",
     },
 ];
+const DELIMITERS: [&str; 5] = ["'", "\"", "]]>", "--", "?>"];
 const STRING_ADVICE: &str = "use a value without quotes, backslashes and line breaks";
 
 /// Checks `template` in its declared format `kind`, and in the format of the data ID's extension.
@@ -85,6 +89,16 @@ pub(crate) fn check_substitution(
         .is_empty();
     if formats.is_empty() && has_other_text {
         formats.push(&PROPERTIES);
+    }
+
+    if let Some(format) = formats.first()
+        && let Some((name, _)) = values.iter().find(|(_, value)| value.contains("${"))
+    {
+        return Err(SubstitutionError {
+            name: (*name).to_owned(),
+            kind: format.name,
+            advice: "use a value without ${, where Spring would start a placeholder",
+        });
     }
 
     let Some(format) = formats
@@ -115,8 +129,13 @@ fn has_special_character(values: &Values<'_>, special: &str) -> bool {
     values.values().any(|value| value.contains(is_special))
 }
 
+/// Parses the template with only those parts of the values that can end a string or a comment.
 fn keeps_syntax(kind: &str, template: &str, values: &Values<'_>) -> bool {
-    check_syntax(kind, &insert_values(template, values)).is_ok()
+    let stand_ins = values.iter().map(|(name, value)| {
+        let delimiters = DELIMITERS.into_iter().filter(|it| value.contains(it));
+        (*name, format!("x{}x", Vec::from_iter(delimiters).join("x")))
+    });
+    check_syntax(kind, &insert_values(template, &stand_ins.collect())).is_ok()
         || check_syntax(kind, template).is_err()
 }
 
@@ -132,6 +151,13 @@ fn properties_keep_values(template: &str, values: &Values<'_>) -> bool {
 }
 
 fn yaml_keeps_values(template: &str, values: &Values<'_>) -> bool {
+    // YAML 1.1 rejects these characters, or reads them as line breaks.
+    let is_altered =
+        |it: char| it.is_control() && !"\n\t".contains(it) || "\u{2028}\u{2029}".contains(it);
+    if values.values().any(|value| value.contains(is_altered)) {
+        return false;
+    }
+
     let content = insert_values(template, values);
     if is_too_large_for_yaml(&content) || Parser::new_from_str(template).any(|event| event.is_err())
     {
@@ -165,7 +191,7 @@ fn is_converted(text: &str) -> bool {
     let lower = text.to_ascii_lowercase();
     let unsigned = lower.trim_start_matches(['-', '+']);
     let is_word = [
-        "~", "null", "yes", "no", "on", "off", "true", "false", ".inf", ".nan",
+        "~", "null", "yes", "no", "on", "off", "true", "false", ".inf", ".nan", "<<",
     ]
     .contains(&unsigned);
 
@@ -182,10 +208,10 @@ fn is_converted(text: &str) -> bool {
                     .all(|digit| digit.is_ascii_hexdigit() || digit == '_')
             });
 
-    let is_canonical = ["true", "false"].contains(&text)
-        || text
-            .parse::<i128>()
-            .is_ok_and(|number| number.to_string() == text);
+    // A bound on the number would let an editor find a value's digits by adding a prefix.
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let is_canonical = ["true", "false", "0"].contains(&text)
+        || !digits.starts_with('0') && digits.chars().all(|it| it.is_ascii_digit());
     (is_word || is_number) && !is_canonical
 }
 
@@ -222,6 +248,17 @@ mod tests {
             ("a.toml", "p = '@'", "it's", false),
             ("a.xml", "<p a='@'/>", "a>b", true),
             ("a.xml", "<p>@</p>", "a&amp;b", false),
+            ("a.toml", "\"@\" = 1\n\"guess\" = 2", "guess", true),
+            ("a.xml", "<p a='@'/>", "it's", false),
+            (
+                "a.yaml",
+                "p: 1701411834604692317316873037158841@",
+                "99999",
+                true,
+            ),
+            ("a.yaml", "p: '@'", "a${b:c}", false),
+            ("a.yaml", "p: '@'", "a\u{85}b", false),
+            ("a.yaml", "p: @", "<<", false),
             ("key.pem", "@\n", "BEGIN\nabc\nEND", true),
         ] {
             let template = template.replace('@', "${secret:s}");

@@ -347,13 +347,8 @@ impl Running for Configuration {
         Box::pin(async { metrics::collect_metrics(self, readings) })
     }
 
-    fn problems(&self) -> Vec<String> {
-        match self.unreadable_secret_count() {
-            0 => Vec::new(),
-            count => vec![format!(
-                "config.secret_key_file lacks the key of {count} of the secrets, so their configurations are not served"
-            )],
-        }
+    fn problems(&self) -> Task<'_, Vec<String>> {
+        Box::pin(self.describe_missing_keys())
     }
 
     fn connections<'a>(&'a self, query: &'a ConnectionQuery) -> Task<'a, Vec<InstanceConnection>> {

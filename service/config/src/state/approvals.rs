@@ -248,7 +248,11 @@ impl Configs {
             if proposal.changes().any(is_outdated) {
                 return Err(Rejection::Outdated);
             }
-            let commands = proposal.changes().map(ProposedChange::command);
+            // The check above covers a command's own version, which a renumbering does not update.
+            let commands = proposal.changes().map(|change| match change.command() {
+                Command::If { command, .. } if self.supports_batches() => *command,
+                command => command,
+            });
             self.execute_batch(context, commands.collect(), output)?;
         }
 

@@ -7,7 +7,7 @@
 //! Source:
 //! apache/dubbo:dubbo-metadata/dubbo-metadata-report-nacos/src/main/java/org/apache/dubbo/metadata/store/nacos/NacosMetadataReport.java
 
-use super::{Command, Item, Key};
+use super::{Command, Item, Key, has_placeholder};
 
 /// The group that lists the applications that provide each interface.
 const MAPPING_GROUP: &str = "mapping";
@@ -44,9 +44,11 @@ impl Command {
             Self::If { command, .. } => return command.is_self_description(current),
             Self::Register(changes) => {
                 let is_in_ai_group = |key: &Key| ai_groups::ALL.contains(&&*key.group);
-                return changes
-                    .iter()
-                    .all(|it| it.changed_key().is_some_and(is_in_ai_group));
+                // A gateway sends a version's credentials to that version's addresses.
+                return !self.contents().into_iter().any(has_placeholder)
+                    && changes
+                        .iter()
+                        .all(|it| it.changed_key().is_some_and(is_in_ai_group));
             }
             _ => return false,
         };

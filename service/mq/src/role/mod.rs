@@ -494,12 +494,12 @@ impl Running for RunningQueue {
         first.map_or_else(Router::new, MessageLog::admin_routes)
     }
 
-    fn problems(&self) -> Vec<String> {
+    fn problems(&self) -> Task<'_, Vec<String>> {
         let is_full = self.0.iter().any(MessageLog::is_majority_low_on_disk);
         let problem = "the queue rejects sends, because most nodes have less free disk space than \
                        mq.reserve_mb; free some space, and sends resume automatically; \
                        `diwan mq group list` shows the groups whose lag keeps messages on the disk";
-        Vec::from_iter(is_full.then(|| problem.to_owned()))
+        Box::pin(async move { Vec::from_iter(is_full.then(|| problem.to_owned())) })
     }
 
     fn connections<'a>(&'a self, query: &'a ConnectionQuery) -> Task<'a, Vec<InstanceConnection>> {

@@ -315,8 +315,8 @@ impl Running for RunningSagas {
             .collect()
     }
 
-    fn problems(&self) -> Vec<String> {
-        Vec::from_iter(remember::describe_shortened_period(&self.hosts))
+    fn problems(&self) -> Task<'_, Vec<String>> {
+        Box::pin(async { Vec::from_iter(remember::describe_shortened_period(&self.hosts)) })
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use diwan_app_admin_client::Request;
 use diwan_app_admin_client::config::item_path;
 use diwan_service_config::api::{CONTENT_BYTES_MAX, NAMESPACES_GROUP};
+use diwan_service_config::state::has_placeholder;
 use diwan_service_config::{FormatError, check_syntax, find_warning};
 use diwan_wire_admin::VersionQuery;
 use diwan_wire_admin::config::ConfigItem;
@@ -89,6 +90,7 @@ fn plan_configs(planner: &mut Planner<'_>, objects: &[&Declared]) -> Result<(), 
         }
     }
 
+    warn_about_placeholders(planner, objects)?;
     if planner.proposal_reason().is_some() {
         plan_proposal(planner, objects, &mut drafts)?;
     } else if !drafts.is_empty() {
@@ -237,6 +239,30 @@ fn check_content(planner: &mut Planner<'_>, object: &Declared, stored_format: &s
             describe(error)
         ));
     }
+}
+
+/// A directory holds no secrets, so a new cluster would serve their placeholders.
+fn warn_about_placeholders(planner: &mut Planner<'_>, objects: &[&Declared]) -> Result<(), Error> {
+    let mut users = objects.to_vec();
+    users.retain(|object| has_placeholder(content_of(&object.value)));
+    if users.is_empty() {
+        return Ok(());
+    }
+
+    let namespaces: Vec<Namespace> =
+        planner
+            .cluster
+            .list(&|| API.get(&["namespaces"]), "namespaces", "")?;
+    for object in users {
+        let id = namespace_of(&object.name);
+        if !namespaces.iter().any(|it| it.id == id && it.secrets) {
+            planner.plan.warnings.push(format!(
+                "clients of {} get ${{secret:...}} as it is, because the namespace {id} does not enable secrets",
+                object.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn find_protected_namespace(cluster: &Cluster, drafts: &[Draft]) -> Result<Option<String>, Error> {

@@ -16,7 +16,7 @@ use crate::state::ai_groups::{AGENT_INDEXES, MCP_INDEXES};
 use crate::state::{About, Command, KeptMetadata, Key, Publish, Rejection};
 
 /// Number of attempts to change an index that other clients change too.
-const ATTEMPTS_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 50;
 
 /// The treatment of a server or an agent that exists, or does not.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,6 +95,26 @@ impl<'a> Catalog<'a> {
             Right::Write => drop(self.caller.write(indexes)?),
         }
         Ok(self)
+    }
+
+    /// Spring AI Alibaba's clients and operators' tools share the admin routes. A caller who may
+    /// edit a document and is not a recipient gets its placeholders.
+    pub(in crate::api) async fn read_as_client_or_editor<
+        T,
+        F: Future<Output = Result<T, AiError>>,
+    >(
+        self,
+        kind: AiServiceKind,
+        read: impl Fn(Self) -> F,
+    ) -> Result<T, AiError> {
+        match read(self.with_secrets()).await {
+            Err(AiError::Other(failure))
+                if failure.code == Code::Forbidden && self.require(kind, Right::Write).is_ok() =>
+            {
+                read(self).await
+            }
+            result => result,
+        }
     }
 
     pub(super) fn with_secrets(self) -> Self {

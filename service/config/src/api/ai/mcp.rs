@@ -385,11 +385,15 @@ impl Catalog<'_> {
         }
 
         let plan = || {
-            self.plan_mcp_update(update)
-                .map(|(command, server)| (Some(command), server))
+            let (command, server) = self.plan_mcp_update(update)?;
+            let is_new = matches!(command, Command::Register(_));
+            Ok((Some(command), (server, is_new)))
         };
-        let server = self.commit(plan).await?;
-        if fixed_address.is_some() && update.replaces_addresses {
+        let (server, is_new) = self.commit(plan).await?;
+        // An approved deletion of the same version has left its addresses behind.
+        if is_new && self.has_own_service(&server)
+            || fixed_address.is_some() && update.replaces_addresses
+        {
             self.remove_fixed_addresses(&server.name, version_of(&server), fixed_address.as_ref())
                 .await?;
         }

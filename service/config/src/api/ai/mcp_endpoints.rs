@@ -91,6 +91,13 @@ impl Catalog<'_> {
         self.service_name(MCP_ENDPOINTS_GROUP, format!("{name}::{version}"))
     }
 
+    pub(super) fn has_own_service(&self, server: &McpServer) -> bool {
+        let own = self.own_mcp_service(&server.name, version_of(server));
+        let config = server.remote_server_config.as_ref();
+        let reference = config.and_then(|config| config.service_ref.as_ref());
+        reference.is_some_and(|it| it.group_name == own.group && it.service_name == own.name)
+    }
+
     /// Makes a version refer to the service of its endpoints, which is in its own namespace.
     pub(super) fn set_mcp_service(
         &self,

@@ -110,8 +110,10 @@ async fn list_mcp_servers(call: OpenApiCall) -> Reply {
 
 async fn read_mcp_server(call: OpenApiCall) -> Reply {
     let catalog = call.catalog(AiServiceKind::Mcp, Right::Read)?;
-    let server = catalog.read_mcp_server(call.mcp_selector()?).await?;
-    Ok(call.version.respond(server))
+    let selector = call.mcp_selector()?;
+    let read = |catalog| async move { Catalog::read_mcp_server(&catalog, selector).await };
+    let server = catalog.read_as_client_or_editor(AiServiceKind::Mcp, read);
+    Ok(call.version.respond(server.await?))
 }
 
 async fn write_mcp_server(call: OpenApiCall, mode: WriteMode) -> Reply {
@@ -166,11 +168,12 @@ async fn list_agent_versions(call: OpenApiCall) -> Reply {
 async fn read_agent(call: OpenApiCall) -> Reply {
     let catalog = call.catalog(AiServiceKind::Agent, Right::Read)?;
     let name = call.required_parameter("agentName")?;
-    let card = catalog.read_agent(
-        name,
+    let (version, kind) = (
         call.parameter("version"),
         call.parameter("registrationType"),
     );
+    let read = |catalog| async move { Catalog::read_agent(&catalog, name, version, kind).await };
+    let card = catalog.read_as_client_or_editor(AiServiceKind::Agent, read);
     Ok(call.version.respond(card.await?))
 }
 

@@ -52,11 +52,13 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
     // missed.
     let watcher = configuration.watchers().register_long_poll();
     let mut keys = Vec::new();
+    let mut recorded_md5s = Vec::new();
     let mut listened = ListenedKeys::new(&call.caller);
     for config in &listened_configs {
         let namespace = config.tenant.clone().unwrap_or_default();
         if let Some(key) = listened.add(&namespace, &config.group, &config.data_id) {
-            let md5 = config.md5.clone();
+            let md5 = configuration.recorded_md5(&call.caller, &key, &config.md5);
+            recorded_md5s.push((Key::clone(&key), Some(md5.clone())));
             watcher.watch_key(key.clone(), ClientValue { md5, namespace });
             keys.push((key, config));
         }
@@ -64,12 +66,9 @@ pub(super) async fn long_poll(call: OpenApiCall) -> Reply {
     listened.finish()?;
 
     // The record lists the client as a listener. It does not affect the response.
-    let recorded_md5s = keys
-        .iter()
-        .map(|(key, config)| (Key::clone(key), Some(config.md5.clone())));
     configuration
         .polling_clients
-        .record_request(&client, recorded_md5s.collect());
+        .record_request(&client, recorded_md5s);
 
     let client_values: Vec<_> = keys
         .iter()
