@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use diwan_service_config::state::{About, Command, CommandResult, Configs, Key, Publish, md5_of};
+use diwan_service_config::state::{
+    About, Announcement, Command, CommandResult, Configs, Key, Publish, md5_of,
+};
 use diwan_sim_cluster::service::{Script, run_simulation};
 use diwan_sim_cluster::{BoxError, Random};
 
@@ -51,8 +53,8 @@ impl Script for Publishers {
         }
     }
 
-    fn perform_effect(&mut self, (): ()) -> Command {
-        Command::Tick
+    fn perform_effect(&mut self, announcement: Announcement) -> Command {
+        Command::Announced(announcement)
     }
 
     fn check(&self, state: &Configs) -> Result<(), BoxError> {

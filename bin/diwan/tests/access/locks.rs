@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diwan_testkit::{eventually, free_host, wait_timeout};
+use diwan_testkit::{Signal, eventually, free_host, wait_timeout};
 use serde_json::{Value, json};
 
 use super::nacos_client::NacosClient;
@@ -90,6 +90,18 @@ async fn the_holder_keeps_and_releases_its_lock_after_a_failover() {
     });
     let mut leader = nodes.remove(leader_index);
     let holder = NacosClient::connect(&leader, "holder").await;
+
+    // A client with the holder's identity cannot release while the holder's node is paused.
+    let twin = NacosClient::connect(&nodes[0], "holder").await;
+    assert_eq!(acquire_lock(&twin).await, true);
+    nodes[0].server.signal(Signal::STOP);
+    assert_ne!(release_lock(&holder).await, true);
+    nodes[0].server.signal(Signal::CONT);
+    assert_eq!(
+        repeat_while(Value::Null, async || release_lock(&twin).await).await,
+        true
+    );
+
     assert_eq!(acquire_lock(&holder).await, true);
     leader.server.kill();
 

@@ -5,8 +5,11 @@
 //!
 //! Source: alibaba/nacos:lock/src/main/java/com/alibaba/nacos/lock/service/impl/LockOperationServiceImpl.java
 
+use bytes::Bytes;
 use diwan_core_auth::Principal;
+use diwan_storage_service_host::CallError;
 use diwan_wire_nacos::{Code, Failure, LockRequest, Payload, response_payload};
+use futures_util::future::join_all;
 use serde_json::json;
 
 use super::grpc::Session;
@@ -27,6 +30,36 @@ impl Configuration {
             .any(|session| session.id == id)
     }
 
+    /// A node that accepts no request has no clients, but a slow one may have the session.
+    async fn has_remote_session(&self, id: u64) -> Result<bool, Failure> {
+        let Some(nodes) = &self.nodes else {
+            return Ok(false);
+        };
+        let query = Bytes::from(serde_json::to_vec(&NodeQuery::HasSession(id)).unwrap_or_default());
+        let mut others = nodes.names.borrow().clone();
+        others.retain(|name| *name != nodes.name);
+
+        let calls = others
+            .iter()
+            .map(|name| nodes.node_caller.request(name, query.clone()));
+        let responses = join_all(calls).await;
+        if responses
+            .iter()
+            .flatten()
+            .any(|response| response == "true")
+        {
+            return Ok(true);
+        }
+        if responses
+            .iter()
+            .any(|it| matches!(it, Err(CallError::NoResponse(_))))
+        {
+            let message = "a node that may have the lock's holder does not respond";
+            return Err(Failure::new(Code::Unavailable, message));
+        }
+        Ok(false)
+    }
+
     /// Returns the session for which `requester` may release a lock.
     ///
     /// A client has no ID that survives a reconnect. It therefore takes over the locks of a session
@@ -45,11 +78,8 @@ impl Configuration {
         let Some(LockHolder { session, .. }) = holder else {
             return Ok(requester.session);
         };
-        let is_connected = self.has_local_session(session)
-            || self
-                .collect_responses(&NodeQuery::HasSession(session))
-                .await
-                .contains(&true);
+        let is_connected =
+            self.has_local_session(session) || self.has_remote_session(session).await?;
         Ok(if is_connected {
             requester.session
         } else {
