@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use diwan_service_config::api::{CONTENT_BYTES_MAX, ChangeError};
 use diwan_service_config::find_warning;
-use diwan_service_config::state::Key;
-use diwan_service_config::state::has_placeholder;
+use diwan_service_config::state::ai_groups::{AGENT_INDEXES, MCP_INDEXES};
+use diwan_service_config::state::{Key, has_placeholder};
 
 use crate::Error;
 use crate::compare::{AgreedDigests, TargetObject};
@@ -17,6 +17,8 @@ use crate::report::{Finding, Report, State, Step};
 const AUTHOR: &str = "diwan-migrate";
 /// An expected MD5 that no content has. With it, a publish succeeds only if nothing exists.
 const ONLY_IF_ABSENT: &str = "0";
+const DIVERGED_VERSIONS: &str = "the target has a version of this MCP server or agent that the \
+    source's clients do not find; add it on the source, and then delete it here or use --overwrite";
 
 /// The live release or the beta release of a configuration.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,6 +112,11 @@ impl ConfigCopier<'_> {
 
             let is_permitted = state.needs_copy(self.overwrite) || state == State::Removed;
             if !is_permitted {
+                let is_index = [MCP_INDEXES, AGENT_INDEXES].contains(&&*name.config.group);
+                if is_index && matches!(state, State::ChangedOnTarget | State::OnlyOnTarget) {
+                    let warning = State::Warning(DIVERGED_VERSIONS.to_owned());
+                    steps.push(Step::report(name.kind(), &name.config, warning));
+                }
                 steps.push(Step::report(name.kind(), &name.config, state));
                 continue;
             }

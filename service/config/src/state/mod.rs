@@ -27,4 +27,4 @@ pub use placeholder::{
 pub use proposal::{Comment, Decision, Proposal, ProposedChange};
 pub use release::{About, Audience, Client, Deletion, GrayRelease, KeptMetadata, Release, md5_of};
 pub use secrets::{Ciphertext, Secret, SecretChange, SecretRejection, Secrets};
-pub(crate) use self_description::ai_groups;
+pub use self_description::ai_groups;

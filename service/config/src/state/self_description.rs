@@ -17,11 +17,13 @@ const REVISION_LENGTH: usize = 32;
 const RULE_EXTENSIONS: [&str; 3] = ["configurators", "migration", "MESHAPPRULE"];
 
 /// The groups in which Nacos stores MCP servers and agents.
-pub(crate) mod ai_groups {
-    pub(crate) const MCP_INDEXES: &str = "mcp-server-versions";
+pub mod ai_groups {
+    /// The lists of the versions of MCP servers.
+    pub const MCP_INDEXES: &str = "mcp-server-versions";
     pub(crate) const MCP_VERSIONS: &str = "mcp-server";
     pub(crate) const MCP_TOOLS: &str = "mcp-tools";
-    pub(crate) const AGENT_INDEXES: &str = "agent";
+    /// The lists of the versions of agents.
+    pub const AGENT_INDEXES: &str = "agent";
     pub(crate) const AGENT_VERSIONS: &str = "agent-version";
     pub(super) const ALL: [&str; 5] = [
         MCP_INDEXES,
