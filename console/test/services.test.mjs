@@ -36,23 +36,28 @@ test("task 8: see the instances of a service", async (page) => {
   assert.equal(await page.getByRole("table", { name: "Instances" }).locator("tbody tr").count(), endpoints.length);
 });
 
-test("task 9: take an instance offline, and a whole host", async (page) => {
+test("task 9: drain one port of a host, and bring an instance and a host online", async (page) => {
   await open(page, await pageOf("payments"));
-  const dialog = await openDialog(row(page, addresses[0]), "Take offline");
-  await shows(dialog, `Subscribers of payments stop sending requests to ${addresses[0]}.`);
-  await submit(dialog);
+  const dialog = await openDialog(row(page, addresses[0]), "Drain");
+  await dialog.getByLabel("Keep it drained across restarts").check();
+  await shows(dialog, `${addresses[0]} receives no new calls, messages or jobs until you undo the drain.`);
+  await node.shell(`${await dialog.locator("code").innerText()} --force`);
+  await dialog.getByRole("button", { name: "Cancel" }).click();
   await until("the instance to be hidden", async () => (await discover("payments")).length === 1);
   assert.equal((await discover("payments"))[0].port, providers[1].port);
+  await shows(row(page, addresses[0]), "Drained");
+  await submit(await openDialog(row(page, addresses[0]), "Undo drain"));
+  await shows(row(page, addresses[0]), "Healthy");
+
+  await node.shell(`diwan registry edit payments ${addresses[0]} --enabled false`);
   const online = await openDialog(row(page, addresses[0]), "Bring online");
   await node.shell(await online.locator("code").innerText());
   await online.getByRole("button", { name: "Cancel" }).click();
   await shows(row(page, addresses[0]), "Healthy");
   assert.equal((await discover("payments")).length, 2);
 
+  await node.shell(`diwan registry offline ${node.host}`);
   await open(page, "/services");
-  const host = await openDialog(page, "Take host offline");
-  await host.getByLabel("IP address of the host").fill(node.host);
-  await submit(host);
   await until("the host to be hidden", async () => (await discover("payments")).length === 0);
   await submit(await openDialog(row(page, node.host), "Bring online"));
   await until("the host to be back", async () => (await discover("payments")).length === 2);
@@ -99,7 +104,7 @@ test("the service pages are accessible, and markup stays text", async (page) => 
   await checkPages(page, ["/services", order, await pageOf("onerror")]);
   await shows(page.getByRole("heading", { level: 1 }), MARKUP);
   // A bidirectional override in a name must not reverse the rest of the sentence or the command.
-  const dialog = await openDialog(page, "Take offline");
+  const dialog = await openDialog(page, "Edit");
   assert.doesNotMatch(await dialog.innerText(), /\u202e/);
 });
 

@@ -128,7 +128,7 @@ fn a_drained_instance_is_hidden_until_it_restarts_or_the_drain_is_undone() {
 }
 
 #[test]
-fn processes_that_share_an_address_are_drained_only_by_their_labels() {
+fn processes_that_share_an_address_are_drained_only_by_their_labels_or_ports() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start_cluster(root.path(), 1, &["config", "registry"]);
     let node = &nodes[0];
@@ -143,6 +143,11 @@ fn processes_that_share_an_address_are_drained_only_by_their_labels() {
         "diwan.instance",
     );
     assert!(run_command(node, "instance get 127.0.9.1").contains("Several processes"));
+
+    run_command(node, "drain 127.0.9.1:81 --hold --wait --cache-time 0s");
+    wait_for_ports(&caller, &[82]);
+    assert_rejected(node, "drain 127.0.9.1:82", "the last instance");
+    run_command(node, "drain 127.0.9.1:81 --undo");
 
     let _labelled = register_instance(&nodes, 1, 83, &[("diwan.instance", "orders-3")]);
     wait_for_ports(&caller, &[81, 82, 83]);
@@ -285,6 +290,12 @@ fn a_lane_is_aborted_when_its_condition_has_a_result() {
         "lane create gray --member v=2 --abort-when vector(1)",
         "already true",
     );
+
+    run_command(
+        node,
+        "lane create idle --member v=3 --abort-when rate(errors[1m])>0.5",
+    );
+    assert!(run_command(node, "lane status idle").contains("no data for rate(errors[1m])"));
 
     // The condition is false at first, however long the request takes.
     let mut delay_s = 1;

@@ -169,7 +169,9 @@ fn only_marked_requests_reach_a_lane_and_they_fall_back_to_the_base() {
         assert!(metrics.contains(expected), "{expected}: {metrics}");
     }
     node.wait_for_json("/lanes/blue", |status| {
-        status["traffic"]["errors"] == 1 && status["base_traffic"]["requests"].as_u64() >= Some(6)
+        status["traffic"]["errors"] == 1
+            && status["traffic"]["fallbacks"].as_u64() >= Some(1)
+            && status["base_traffic"]["requests"].as_u64() >= Some(6)
     });
 
     // Without a node, the proxy starts with the saved lanes.

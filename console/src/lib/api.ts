@@ -528,8 +528,12 @@ export interface DrainStatus {
   started_ms: number;
   /** The reasons why the state is still `draining`. */
   waiting: DrainWait[];
-  /** The connections at the instance's address that the drain does not cover. */
+  /** What the drain does not cover or cannot know. */
   warnings: string[];
+  /** Whether the process may receive work over a connection that the warnings name. */
+  is_incomplete: boolean;
+  /** Whether the drain lasts until it is undone. */
+  is_held: boolean;
 }
 
 /** One thing for which a drain waits. */
@@ -586,6 +590,8 @@ export interface Endpoint {
   weight: number;
   enabled: boolean;
   healthy: boolean;
+  /** Whether a drain or a lane keeps the instance from the callers. */
+  withheld: boolean;
   ephemeral: boolean;
   metadata: Record<string, string>;
   /** Whether an operator has edited the instance. */
@@ -947,6 +953,10 @@ export interface InstanceConnection {
   port: number | null;
   /** The IP address from which the client connects, if it has an open connection. */
   peer: string | null;
+  /** The address that a registration's client has, if it has registered another one. */
+  source: string | null;
+  /** The group of a registration's service. */
+  group: string | null;
   /** The metadata or labels that the client reports. */
   labels: Record<string, string>;
   /** The node that reports the connection. */
@@ -961,6 +971,8 @@ export interface InstanceConnection {
   has_zero_weight: boolean;
   /** Whether the registration has missed its heartbeats or failed its health check. */
   is_unhealthy: boolean;
+  /** Whether a drain or a lane keeps the registration out of every list. */
+  is_hidden: boolean;
   /** Whether the client receives work, and no other client could take that work over. */
   is_last: boolean;
   /** The unfinished work: unacknowledged pushes of the service, queues and unacknowledged messages, */
@@ -1209,7 +1221,10 @@ export interface LaneStatus {
 export interface LaneTraffic {
   /** The name of the lane, or `base`. */
   lane: string;
+  /** The requests that the lane's members have served, or that only they could have served. */
   requests: number;
+  /** The marked requests that no member has served. The other fields omit them. */
+  fallbacks: number;
   /** The requests that ended with a server error, or for which no host responded. */
   errors: number;
   /** The number of requests by latency. The buckets end at 1, 2, 5, 10 and so on up to 5,000 ms, */
@@ -1219,6 +1234,8 @@ export interface LaneTraffic {
 /** The traffic of one lane, or of the base, through all gateways in the last minute. */
 export interface LaneTrafficSummary {
   requests: number;
+  /** The marked requests that no member has served. The other fields omit them. */
+  fallbacks: number;
   errors: number;
   /** An upper bound of the median latency. Null without requests, or above 5,000 ms. */
   p50_ms: number | null;

@@ -319,6 +319,9 @@ impl Principal {
             {
                 Ok(())
             }
+            Access::Register if self.has_grant(GrantKind::Namespaces, Operation::Register) => {
+                Ok(())
+            }
             Access::Decide
                 if [Operation::Write, Operation::Approve]
                     .into_iter()
@@ -337,9 +340,11 @@ impl Principal {
             Access::Decide if !self.may_approve_some() => {
                 Err(self.denial("may not decide on proposals".to_owned()))
             }
-            Access::WriteSome(_) | Access::Write(_) | Access::Decide | Access::Operator => {
-                self.require(Role::Operator)
-            }
+            Access::Register
+            | Access::WriteSome(_)
+            | Access::Write(_)
+            | Access::Decide
+            | Access::Operator => self.require(Role::Operator),
             Access::Admin => self.require(Role::Admin),
         }
     }

@@ -97,6 +97,35 @@ pub struct Query {
     variable_text: Option<String>,
 }
 
+impl Query {
+    /// Returns the expressions that a condition compares. If one has no value, the condition has no
+    /// result, whatever the state of the system.
+    pub fn compared_expressions(&self) -> Vec<String> {
+        let mut compared = Vec::new();
+        let mut pending = vec![&self.expr];
+        while let Some(expr) = pending.pop() {
+            match expr {
+                Expr::Paren(inner) => pending.push(&inner.expr),
+                Expr::Binary(binary) if binary.op.is_set_operator() => {
+                    pending.extend(
+                        [&*binary.rhs]
+                            .into_iter()
+                            .filter(|_| binary.op.id() != token::T_LUNLESS),
+                    );
+                    pending.push(&binary.lhs);
+                }
+                Expr::Binary(binary) if binary.op.is_comparison_operator() => {
+                    let sides = [&binary.lhs, &binary.rhs].into_iter();
+                    let vectors = sides.filter(|side| side.value_type() == ValueType::Vector);
+                    compared.extend(vectors.map(ToString::to_string));
+                }
+                _ => {}
+            }
+        }
+        compared
+    }
+}
+
 /// Counts the operators, opening brackets and words outside strings, comments and braces.
 fn count_tokens(text: &str) -> usize {
     let mut is_in_braces = false;

@@ -12,25 +12,44 @@ use diwan_wire_admin::instances::{AppInstance, InstanceConnection};
 use crate::identity::PORTS_LABEL;
 use crate::{APPLICATION_LABEL, INSTANCE_LABEL, Identity, normalize_host};
 
-/// An instance as a user names it: `ADDRESS`, `NAME` or `NAME@ADDRESS`.
+/// An instance as a user names it: `ADDRESS`, `ADDRESS:PORT`, `NAME` or `NAME@ADDRESS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceName {
     /// The label, or a word that is either a label or a host name.
     name: Option<String>,
     host: Option<String>,
+    port: Option<u16>,
 }
 
 impl InstanceName {
     pub fn parse(text: &str) -> Self {
+        let is_address = |text| normalize_host(text).parse::<IpAddr>().is_ok();
+        if let Some((host, port)) = text.rsplit_once(':')
+            && let Ok(port) = port.parse()
+            && !is_address(text)
+            && !text.contains('@')
+        {
+            return Self {
+                name: None,
+                host: Some(normalize_host(host).into_owned()),
+                port: Some(port),
+            };
+        }
+
         let (name, host) = match text.rsplit_once('@') {
             Some((name, host)) => (Some(name), Some(host)),
-            None if normalize_host(text).parse::<IpAddr>().is_ok() => (None, Some(text)),
+            None if is_address(text) => (None, Some(text)),
             None => (Some(text), None),
         };
         Self {
             name: name.map(str::to_owned),
             host: host.map(|host| normalize_host(host).into_owned()),
+            port: None,
         }
+    }
+
+    pub fn port(&self) -> Option<u16> {
+        self.port
     }
 
     /// Returns the instance's address, if the user has given it.
@@ -39,10 +58,18 @@ impl InstanceName {
     }
 
     pub fn matches(&self, instance: &AppInstance) -> bool {
-        match (&self.name, &self.host) {
-            (Some(word), None) => instance.name.as_ref() == Some(word) || instance.host == *word,
-            (None, host) => host.as_ref() == Some(&instance.host),
-            (name, Some(host)) => instance.name == *name && instance.host == *host,
+        let mut ports = instance.connections.iter().flat_map(claimed_ports);
+        self.matches_process(&instance.host, instance.name.as_ref())
+            && self
+                .port
+                .is_none_or(|wanted| ports.any(|port| port == wanted))
+    }
+
+    pub(crate) fn matches_process(&self, host: &str, name: Option<&String>) -> bool {
+        match (&self.name, self.host()) {
+            (Some(word), None) => name == Some(word) || host == word,
+            (None, wanted) => wanted == Some(host),
+            (wanted, Some(wanted_host)) => name == wanted.as_ref() && host == wanted_host,
         }
     }
 }
@@ -50,7 +77,15 @@ impl InstanceName {
 impl fmt::Display for InstanceName {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = Vec::from_iter(self.name.as_deref().into_iter().chain(self.host()));
-        out.write_str(&parts.join("@"))
+        out.write_str(&with_port(&parts.join("@"), self.port))
+    }
+}
+
+pub(crate) fn with_port(host: &str, port: Option<u16>) -> String {
+    match port {
+        Some(port) if host.contains(':') => format!("[{host}]:{port}"),
+        Some(port) => format!("{host}:{port}"),
+        None => host.to_owned(),
     }
 }
 

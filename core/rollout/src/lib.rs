@@ -18,7 +18,9 @@ mod selection;
 mod selector;
 
 pub use documents::{GATEWAY_DATA_ID, GatewayLane, GatewayLanes, is_derived_configuration};
-pub use drain::{Drain, DrainPhase, NodeObservation, NodeState, Observation, socket_prefix};
+pub use drain::{
+    Drain, DrainPhase, NodeObservation, NodeState, Observation, registered_elsewhere, socket_prefix,
+};
 pub use identity::{
     APPLICATION_LABEL, BASE_LANE, FRAMEWORK_LABEL, Framework, INSTANCE_LABEL, Identity,
     LANE_HEADER, LANE_LABEL, ROUTES_LANES_LABEL, ZONE_LABEL, normalize_host,

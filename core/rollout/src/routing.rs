@@ -100,8 +100,10 @@ impl Routing {
             routing.zone_networks.extend(networks);
         }
         for drain in &rules.drains {
-            let drains = routing.drains.entry(drain.host.clone()).or_default();
-            drains.push((drain.clone(), drain.weight_percent(now_ms)));
+            for host in drain.covered_hosts() {
+                let drains = routing.drains.entry(host.clone()).or_default();
+                drains.push((drain.clone(), drain.weight_percent(now_ms)));
+            }
         }
         routing.rules = rules;
 
@@ -202,6 +204,12 @@ impl Routing {
     pub fn lanes_of(&self, client: &(impl Identity + ?Sized)) -> Vec<&LaneRecord> {
         let lanes = self.lanes_in(self.membership(client).lanes);
         lanes.map(|(_, record)| record).collect()
+    }
+
+    /// Returns whether a selector of `lane` matches the client itself, and not only its process.
+    pub fn selects(&self, lane: &str, client: &(impl Identity + ?Sized)) -> bool {
+        let mut lanes = self.lanes_in(self.matching_lanes(client));
+        lanes.any(|(name, _)| **name == *lane)
     }
 
     pub fn place(&self, client: &(impl Identity + ?Sized)) -> Placement {

@@ -231,7 +231,7 @@ impl Rules {
         let is_replaced = |other: &Drain| other.id() == drain.id();
         if self.drains.len() >= DRAINS_MAX && !self.drains.iter().any(is_replaced) {
             // The instance that stopped first is the least likely to return at the same address.
-            let is_stopped = |other: &Drain| other.phase == DrainPhase::Stopped;
+            let is_stopped = |other: &Drain| other.phase == DrainPhase::Stopped && !other.is_held;
             let oldest = self.drains.iter().position(is_stopped);
             self.drains
                 .remove(oldest.ok_or(RuleError::TooMany(DRAINS_MAX, "drains"))?);

@@ -21,6 +21,7 @@ fn observe_nodes(serving: &str, connections: &[InstanceConnection]) -> Observati
             NodeState::Silent
         },
         socket_prefix: serving.contains(name).then(|| format!("{name}/")),
+        silent_sockets: Vec::new(),
     });
     Observation {
         nodes: nodes.to_vec(),
@@ -240,4 +241,83 @@ fn a_process_that_starts_at_a_drained_address_is_not_hidden() {
         }
         assert_eq!(drain.phase, last_phase, "{drained}, {newcomer}");
     }
+}
+
+#[test]
+fn a_process_that_a_node_has_closed_for_its_silence_stays_drained() {
+    let mut silent = observe_nodes("ab", &[]);
+    silent.nodes[0].silent_sockets.push("a/1".to_owned());
+    let paused = start_drain(&[registered_over("a/1")])
+        .advance(&silent, 0)
+        .unwrap();
+
+    let mut drain = paused.clone();
+    for connections in [
+        &[][..],
+        &[registered_over("b/1")],
+        &[registered_over("b/1")],
+    ] {
+        drain = drain
+            .advance(&observe_nodes("ab", connections), 1_000)
+            .unwrap();
+        assert_eq!(drain.phase, DrainPhase::Draining);
+    }
+    let stopped = drain.advance(&observe_nodes("ab", &[]), 2_000).unwrap();
+    assert_eq!(stopped.phase, DrainPhase::Stopped);
+
+    // Another process may get the address of one that has lost power.
+    assert_eq!(paused.advance(&observe_nodes("ab", &[]), 3_600_000), None);
+}
+
+#[test]
+fn a_held_drain_outlasts_restarts_and_its_retention() {
+    use DrainPhase::{Draining, Stopped};
+    let mut drain = start_drain(&[registered_over("a/1")]);
+    drain.is_held = true;
+
+    for (hour, (socket, expected)) in (1..).zip([
+        ("", Stopped),
+        ("", Stopped),
+        ("a/2", Draining),
+        ("a/2", Draining),
+        ("", Stopped),
+    ]) {
+        let observation = observe_nodes("ab", &[registered_over(socket)]);
+        drain = drain.advance(&observation, hour * 3_600_000).unwrap();
+        assert_eq!(drain.phase, expected, "{hour}");
+        assert!(place_under(&drain, &parse_registration("10.0.0.1:81"), 0).is_hidden);
+    }
+}
+
+#[test]
+fn work_at_a_processs_other_address_is_drained_or_makes_the_drain_incomplete() {
+    let from_source = |address| InstanceConnection {
+        source: Some("172.17.0.2".to_owned()),
+        ..parse_registration(address)
+    };
+    let consumer = parse_client(Consumer, "172.17.0.2");
+
+    for (neighbour, is_joined) in [
+        (parse_registration("10.0.0.2:80"), true),
+        (from_source("10.0.0.2:80"), false),
+        (parse_registration("172.17.0.2:80"), false),
+    ] {
+        let connections = [from_source("10.0.0.1:80"), consumer.clone(), neighbour];
+        let observation = observe_nodes("ab", &connections);
+        let mut drain = start_drain(&connections[..1]);
+        drain.join_source(&observation);
+
+        assert_eq!(place_under(&drain, &consumer, 0).is_hidden, is_joined);
+        assert_eq!(drain.status(&observation, 0).is_incomplete, !is_joined);
+    }
+
+    let connections = [
+        parse_registration("172.17.0.2:81"),
+        InstanceConnection {
+            process_hint: None,
+            ..from_source("10.0.0.1:80")
+        },
+    ];
+    let status = start_drain(&connections[..1]).status(&observe_nodes("ab", &connections), 0);
+    assert!(status.is_incomplete && status.warnings.concat().contains("10.0.0.1:80"));
 }

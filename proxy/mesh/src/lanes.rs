@@ -129,6 +129,7 @@ fn may_rename_to_mark(value: &[u8]) -> bool {
 pub(crate) struct LaneMeter {
     lane: Arc<str>,
     requests: Counter,
+    fallbacks: Counter,
     errors: Counter,
     durations: Timer,
     /// The durations in microseconds, in the buckets of [`LaneTraffic`].
@@ -144,6 +145,11 @@ impl LaneMeter {
         let new = Self {
             lane: lane.into(),
             requests: meter.counter("mesh_lane_requests", "Requests by lane.", &labels),
+            fallbacks: meter.counter(
+                "mesh_lane_fallbacks",
+                "Marked requests that no member served.",
+                &labels,
+            ),
             errors: meter.counter("mesh_lane_errors", "Server errors by lane.", &labels),
             durations: meter.timer("mesh_lane_duration", "Request durations by lane.", &labels),
             latencies: Histogram::unregistered(&LATENCY_BOUNDS_MS.map(|bound| bound * 1000)),
@@ -152,6 +158,10 @@ impl LaneMeter {
 
         new.report(Instant::now());
         new
+    }
+
+    pub(crate) fn record_fallback(&self) {
+        self.fallbacks.add(1);
     }
 
     /// Records a request that has ended with the HTTP status `code`.
@@ -173,6 +183,7 @@ impl LaneMeter {
         LaneTraffic {
             lane: self.lane.to_string(),
             requests: state.count,
+            fallbacks: self.fallbacks.get(),
             errors,
             latency_buckets: buckets.collect(),
         }
@@ -188,6 +199,7 @@ impl LaneMeter {
         let (_, oldest) = &history[0];
         traffic.requests -= oldest.requests;
         traffic.errors -= oldest.errors;
+        traffic.fallbacks -= oldest.fallbacks;
         let buckets = traffic.latency_buckets.iter_mut();
         for (count, earlier) in buckets.zip(&oldest.latency_buckets) {
             *count -= earlier;

@@ -8,7 +8,7 @@ use diwan_service_role::ConnectionQuery;
 use diwan_wire_registry::Scope;
 use serde_json::{Value, json};
 
-use crate::standalone::{CELL, RegistryHarness, pushed_version, strings};
+use crate::standalone::{CELL, RegistryHarness, pushed_version, service_name, strings};
 
 const BASE: &str = "10.0.0.1:80?zone=east";
 const GRAY: &str = "10.0.0.2:80?v=2";
@@ -68,6 +68,38 @@ fn dubbo_providers_are_labelled_for_the_derived_rule() {
         take_pushes(&mut harness).pop(),
         Some((3, strings(&expected)))
     );
+
+    // A consumer does not notice a key that is removed.
+    set_rules(&mut harness, json!({}));
+    let expected = [
+        "10.0.0.1:80?dubbo.metadata.revision=1&diwan.lane=base&weight=100",
+        "10.0.0.2:80?dubbo.metadata.revision=2&v=2&diwan.lane=base&weight=100",
+    ];
+    assert_eq!(
+        take_pushes(&mut harness).pop(),
+        Some((3, strings(&expected)))
+    );
+}
+
+#[test]
+fn an_instance_that_no_caller_gets_is_not_available() {
+    let mut harness = RegistryHarness::new();
+    set_rules(&mut harness, gray_lane());
+    harness.publish(1, "gray", GRAY, 1);
+    let count = |harness: &RegistryHarness| {
+        harness
+            .registry
+            .available_instance_count(&service_name("s"))
+    };
+    assert_eq!(count(&harness), 1);
+
+    harness.subscribe(3, Scope::Global, CELL);
+    assert_eq!(count(&harness), 0);
+    harness.publish(2, "base", BASE, 1);
+    assert_eq!(count(&harness), 2);
+
+    set_rules(&mut harness, json!({ "drains": [{ "host": "10.0.0.1" }] }));
+    assert_eq!(count(&harness), 1);
 }
 
 #[test]
@@ -101,7 +133,7 @@ fn a_drained_instance_counts_the_subscribers_that_have_not_acknowledged() {
 
     let query = ConnectionQuery {
         hosts: Some(["10.0.0.1", "10.0.0.2"].map(String::from).into()),
-        omits_copies: false,
+        ..ConnectionQuery::default()
     };
     let report = |harness: &RegistryHarness| {
         let registrations = harness.registry.registrations(&query).into_iter();

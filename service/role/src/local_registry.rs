@@ -105,8 +105,9 @@ pub trait RegistryService: Send + Sync {
     /// Returns the names of all services, without a permission check.
     fn service_names(&self) -> Task<'_, Result<Vec<ItemName>, Failure>>;
 
-    /// Removes the instances and subscriptions of a closed gRPC connection.
-    fn nacos_closed(&self, connection: u64);
+    /// Removes the instances and subscriptions of a closed gRPC connection. `is_silent` states that
+    /// the node has closed it because the client did not respond.
+    fn nacos_closed(&self, connection: u64, is_silent: bool);
 
     /// Returns the instances of all Nacos services, including the unhealthy and disabled ones.
     /// Returns `None` while the registry cannot be read.

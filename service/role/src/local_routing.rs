@@ -46,6 +46,8 @@ pub struct ConnectionQuery {
     pub hosts: Option<BTreeSet<String>>,
     /// Whether to omit what every node has a copy of, such as the registrations on other nodes.
     pub omits_copies: bool,
+    /// Whether to add the registrations of other addresses that clients at `hosts` have made.
+    pub includes_sources: bool,
 }
 
 impl ConnectionQuery {

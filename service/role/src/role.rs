@@ -123,6 +123,11 @@ pub trait Running: Send + Sync {
         Box::pin(async { Vec::new() })
     }
 
+    /// Returns the recent sockets of drained clients that the role has closed for their silence.
+    fn silent_sockets(&self) -> Task<'_, Vec<String>> {
+        Box::pin(async { Vec::new() })
+    }
+
     /// Returns the role's timers and schedules, with one item for each log.
     fn timed_work(&self) -> Vec<&dyn TimedWork> {
         Vec::new()

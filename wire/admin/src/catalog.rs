@@ -57,6 +57,8 @@ pub struct Endpoint {
     pub weight: f64,
     pub enabled: bool,
     pub healthy: bool,
+    /// Whether a drain or a lane keeps the instance from the callers.
+    pub withheld: bool,
     pub ephemeral: bool,
     pub metadata: BTreeMap<String, String>,
     /// Whether an operator has edited the instance.

@@ -37,6 +37,10 @@ pub struct InstanceConnection {
     pub port: Option<u16>,
     /// The IP address from which the client connects, if it has an open connection.
     pub peer: Option<String>,
+    /// The address that a registration's client has, if it has registered another one.
+    pub source: Option<String>,
+    /// The group of a registration's service.
+    pub group: Option<String>,
     /// The metadata or labels that the client reports.
     pub labels: BTreeMap<String, String>,
     /// The node that reports the connection.
@@ -51,6 +55,8 @@ pub struct InstanceConnection {
     pub has_zero_weight: bool,
     /// Whether the registration has missed its heartbeats or failed its health check.
     pub is_unhealthy: bool,
+    /// Whether a drain or a lane keeps the registration out of every list.
+    pub is_hidden: bool,
     /// Whether the client receives work, and no other client could take that work over.
     pub is_last: bool,
     /// The unfinished work: unacknowledged pushes of the service, queues and unacknowledged messages,
@@ -110,8 +116,12 @@ pub struct DrainQuery {
     pub cache_ms: Option<u64>,
     /// The time over which the instance's weight rises after its restart.
     pub warm_up_ms: Option<u64>,
-    /// Drains the instance even if it is the last one of a service or group.
+    /// Drains the instance even if it is the last one of a service or group, and reports success
+    /// even if the drain is incomplete.
     pub force: bool,
+    /// Keeps the drain until it is undone, also across restarts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hold: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -139,8 +149,12 @@ pub struct DrainStatus {
     pub started_ms: u64,
     /// The reasons why the state is still `draining`.
     pub waiting: Vec<DrainWait>,
-    /// The connections at the instance's address that the drain does not cover.
+    /// What the drain does not cover or cannot know.
     pub warnings: Vec<String>,
+    /// Whether the process may receive work over a connection that the warnings name.
+    pub is_incomplete: bool,
+    /// Whether the drain lasts until it is undone.
+    pub is_held: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -195,6 +209,16 @@ impl DrainState {
 }
 
 impl DrainStatus {
+    /// Explains why an incomplete drain is no success.
+    pub fn describe_incompleteness(&self) -> String {
+        format!(
+            "{} may still receive work: {}. Name each process with the label diwan.instance, drain \
+             the other address too, or force the drain",
+            self.instance,
+            self.warnings.join("; ")
+        )
+    }
+
     /// Lists what the drain waits for, in one line.
     pub fn describe_waiting(&self) -> String {
         let describe = |DrainWait { kind, name, count }: &DrainWait| match kind {

@@ -108,7 +108,10 @@ pub struct LaneList {
 pub struct LaneTraffic {
     /// The name of the lane, or `base`.
     pub lane: String,
+    /// The requests that the lane's members have served, or that only they could have served.
     pub requests: u64,
+    /// The marked requests that no member has served. The other fields omit them.
+    pub fallbacks: u64,
     /// The requests that ended with a server error, or for which no host responded.
     pub errors: u64,
     /// The number of requests by latency. The buckets end at 1, 2, 5, 10 and so on up to 5,000 ms,
@@ -122,6 +125,8 @@ pub struct LaneTraffic {
 #[serde(default)]
 pub struct LaneTrafficSummary {
     pub requests: u64,
+    /// The marked requests that no member has served. The other fields omit them.
+    pub fallbacks: u64,
     pub errors: u64,
     /// An upper bound of the median latency. Null without requests, or above 5,000 ms.
     pub p50_ms: Option<u64>,

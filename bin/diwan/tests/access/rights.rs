@@ -195,3 +195,50 @@ async fn an_interface_that_its_application_serves_is_not_listed_as_unavailable()
     node.server
         .wait_for_json(unavailable, |list| list["total"] == 0);
 }
+
+#[tokio::test]
+async fn an_account_drains_only_what_it_may_register() {
+    let root = tempfile::tempdir().unwrap();
+    let node = start_with_users(root.path(), &[("app", &["--register"]), ("reader", &[])]);
+    node.add_user("other", json!({}), &["test"]);
+    let register = async |user: &str, namespace: &str| {
+        let client = NacosClient::connect(&node, user).await;
+        let request = json!({
+            "namespace": namespace, "groupName": "g", "serviceName": "orders", "type": "registerInstance",
+            "instance": { "ip": "10.0.0.1", "port": 80 },
+        });
+        assert_eq!(
+            client.call("InstanceRequest", request).await["errorCode"],
+            0
+        );
+        client
+    };
+    let _own = register("app", "prod").await;
+
+    for (user, options, is_allowed) in [
+        ("reader", "--force", false),
+        ("other", "--force", false),
+        ("app", "--force --hold", false),
+        ("app", "--force", true),
+        ("other", "--undo", false),
+    ] {
+        let (code, output, ..) = node.run_as(user, &format!("drain 10.0.0.1 {options}"));
+        assert_eq!(code == 0, is_allowed, "{user} {options}: {output}");
+    }
+
+    // The registration came from another address, so the drain does not reach other namespaces.
+    let _foreign = register("other", "test").await;
+    let connections = node.server.get("/instances/10.0.0.1")["connections"].take();
+    for connection in connections
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|it| it["kind"] == "registration")
+    {
+        assert_eq!(
+            connection["is_hidden"],
+            connection["labels"]["namespace"] == "prod"
+        );
+    }
+    assert_eq!(node.run_as("app", "drain 10.0.0.1 --undo").0, 0);
+}

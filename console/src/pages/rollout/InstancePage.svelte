@@ -1,10 +1,11 @@
 <script lang="ts">
-  import { cli, common, DASH, del, href, path, poll, translate } from "../../lib";
+  import { common, DASH, href, path, poll, translate } from "../../lib";
   import type { AppInstance } from "../../lib/api";
-  import { Action, Card, Detail, Details, Labels, Load, Notice, Page, Table, Time, Warnings } from "../../ui";
+  import { Card, Detail, Details, Labels, Load, Notice, Page, Table, Time, Warnings } from "../../ui";
   import DrainAction from "./DrainAction.svelte";
   import InstanceState from "./InstanceState.svelte";
   import { connectionKinds, m, waitKinds } from "./messages";
+  import UndoDrainAction from "./UndoDrainAction.svelte";
 
   const { id }: { id: string } = $props();
 
@@ -17,21 +18,15 @@
   {#snippet badges()}{#if resource.data}<InstanceState instance={resource.data} />{/if}{/snippet}
   {#snippet actions()}
     {#if resource.data?.drain}
-      <Action
-        label={m.undo}
-        effect={m.undoEffect(id)}
-        command={cli("drain", id, { undo: true })}
-        run={() => del(path`/instances/${id}/drain`)}
-        done={m.undone(id)}
-      />
+      <UndoDrainAction {id} />
     {:else if resource.data}
-      <DrainAction instance={resource.data} />
+      <DrainAction id={resource.data.id} isAmbiguous={!!resource.data.ambiguity} />
     {/if}
   {/snippet}
   <Load {resource}>
     {#snippet children({ host, lane, zone, ambiguity, drain, connections })}
       {#if ambiguity}<Notice tone="warn">{m.ambiguousHint} <span lang="en">({ambiguity})</span></Notice>{/if}
-      {#if drain?.state === "drained"}<Notice tone="good">{m.canStop}</Notice>{/if}
+      {#if drain?.state === "drained" && !drain.is_incomplete}<Notice tone="good">{m.canStop}</Notice>{/if}
       <Warnings warnings={drain?.warnings} />
       <Card>
         <Details>

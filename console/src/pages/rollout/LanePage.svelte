@@ -12,7 +12,7 @@
   const resource = poll<LaneStatus>(() => path`/lanes/${name}`, 2000);
   const laneState = $derived(resource.data?.record.state);
   const force = new Force("lane_has_members");
-  const trafficColumns = [m.lane, ...[m.requests, m.errors, m.errorRate, m.median, m.p99].map((title) => ({ title, numeric: true }))];
+  const trafficColumns = [m.lane, ...[m.requests, m.errors, m.errorRate, m.median, m.p99, m.fallbacks].map((title) => ({ title, numeric: true }))];
 
   /** The node gives the upper bound of a bucket, and none for the last bucket. */
   const formatLatency = (ms: number | null | undefined, requests: number) => (ms ? m.atMost(ms) : requests ? m.aboveLastBucket : DASH);
@@ -72,13 +72,14 @@
         </Details>
       </Card>
       <Table label={m.traffic} heading rows={comparison} columns={trafficColumns}>
-        {#snippet row({ label, requests, errors, p50_ms, p99_ms })}
+        {#snippet row({ label, requests, errors, p50_ms, p99_ms, fallbacks })}
           <td>{label}</td>
           <td class="num">{formatNumber(requests)}</td>
           <td class="num">{formatNumber(errors)}</td>
           <td class="num">{requests ? formatPercent(errors / requests) : DASH}</td>
           <td class="num">{formatLatency(p50_ms, requests)}</td>
           <td class="num">{formatLatency(p99_ms, requests)}</td>
+          <td class="num">{formatNumber(fallbacks)}</td>
         {/snippet}
       </Table>
       <Table label={m.members} heading rows={instances} columns={[m.instance]} key={(id) => id} empty={m.noMembers}>

@@ -13,8 +13,8 @@ export const m = defineMessages({
   connected: ["Connected", "已连接"],
   ambiguous: ["Ambiguous", "无法区分"],
   ambiguousHint: [
-    "Several processes share this address. Give each the label diwan.instance.",
-    "多个进程共用此地址，请为每个进程设置 diwan.instance 标签。",
+    "Several processes share this address. Give each the label diwan.instance, or drain one port on the page of its service.",
+    "多个进程共用此地址，请为每个进程设置 diwan.instance 标签，或在服务页面排空单个端口。",
   ],
   available: ["Available", "可用"],
   pending: ["Unfinished work", "未完成的工作"],
@@ -22,9 +22,12 @@ export const m = defineMessages({
 
   drain: ["Drain", "排空"],
   drainEffect: [
-    (id: string) => `${id} receives no new calls, messages or jobs until it restarts or you undo the drain.`,
-    (id) => `在重启或撤销排空之前，${id} 不再接收新的调用、消息和任务。`,
+    (id: string, isHeld: boolean) => `${id} receives no new calls, messages or jobs until ${isHeld ? "" : "it restarts or "}you undo the drain.`,
+    (id, isHeld) => `在${isHeld ? "" : "重启或"}撤销排空之前，${id} 不再接收新的调用、消息和任务。`,
   ],
+  hold: ["Keep it drained across restarts", "重启后仍保持排空"],
+  held: ["Held", "保持中"],
+  partlyDrained: ["Partly drained", "部分排空"],
   drainDone: [(id: string) => `Started to drain ${id}`, (id) => `已开始排空 ${id}`],
   cacheTime: ["Callers' cache time (s)", "调用方缓存时间（秒）"],
   cacheTimeHint: ["The default is 2 s for SOFARPC, 7 s for Dubbo, and otherwise 35 s.", "SOFARPC 默认为 2 秒，Dubbo 默认为 7 秒，其他默认为 35 秒。"],
@@ -76,6 +79,7 @@ export const m = defineMessages({
   traffic: ["Gateway traffic in the last minute", "最近一分钟的网关流量"],
   base: ["Base", "基线"],
   requests: ["Requests", "请求数"],
+  fallbacks: ["Fell back to the base", "回落到基线"],
   errors: ["Errors", "错误数"],
   errorRate: ["Error rate", "错误率"],
   median: ["Median latency", "延迟中位数"],

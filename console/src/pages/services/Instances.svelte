@@ -2,6 +2,8 @@
   import { common, formatNumber, href, live, scopes, session, url } from "../../lib";
   import type { Endpoint, EndpointList, InstanceList, OfflineList } from "../../lib/api";
   import { Badge, Copy, Labels, Notice, Table, type Column, type Tone } from "../../ui";
+  import DrainAction from "../rollout/DrainAction.svelte";
+  import UndoDrainAction from "../rollout/UndoDrainAction.svelte";
   import EditAction from "./EditAction.svelte";
   import EnableAction from "./EnableAction.svelte";
   import { addressOf } from "./instance";
@@ -13,8 +15,9 @@
   const published = live<InstanceList>(() => url("/registry/v1/instances", { service: list.service, limit: 1000 }));
   const retained = $derived(published.data?.instances.filter(({ state }) => state === "grace" || state === "held").length ?? 0);
 
-  function status({ enabled, healthy, weight }: Endpoint): [Tone, string] {
+  function status({ enabled, healthy, withheld, weight }: Endpoint): [Tone, string] {
     if (!enabled) return ["neutral", m.offline];
+    if (withheld) return ["neutral", m.withheld];
     if (!healthy) return ["bad", m.unhealthy];
     return weight === 0 ? ["warn", m.noTraffic] : ["good", m.healthy];
   }
@@ -63,12 +66,10 @@
       <td><Labels labels={instance.metadata} /></td>
       <td class="actions">
         <EditAction service={list.service} {instance} changes={scopes.service(list)} />
-        <EnableAction {list} instances={[instance]} enabled={!instance.enabled} small />
+        {#if !instance.enabled}<EnableAction {list} {instance} />
+        {:else if instance.withheld}<UndoDrainAction id={addressOf(instance)} changes={scopes.service(list)} small />
+        {:else}<DrainAction id={addressOf(instance)} changes={scopes.service(list)} small />{/if}
       </td>
-    {/snippet}
-    {#snippet bulk(instances, clear)}
-      <EnableAction {list} {instances} enabled={true} ondone={clear} />
-      <EnableAction {list} {instances} enabled={false} ondone={clear} />
     {/snippet}
   </Table>
 {/if}

@@ -2,7 +2,6 @@
   import { cli, common, links, live, pagedList, param, post, route, session, url } from "../../lib";
   import type { Catalog, CatalogService, OfflineList } from "../../lib/api";
   import { Action, Badge, Copy, Highlight, NamespaceBadge, Page, Table, type Column, type Tone } from "../../ui";
-  import HostOfflineAction from "./HostOfflineAction.svelte";
   import { m } from "./messages";
 
   const unavailable = param("unavailable");
@@ -27,7 +26,6 @@
 </script>
 
 <Page title={m.title} subtitle={m.subtitle}>
-  {#snippet actions()}<HostOfflineAction />{/snippet}
   {#if hosts.data?.offline.length}
     <Table
       label={m.offlineHosts}

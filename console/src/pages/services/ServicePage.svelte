@@ -4,7 +4,6 @@
   import { Badge, History, Load, NamespaceBadge, Page, Tabs } from "../../ui";
   import CallForm from "./CallForm.svelte";
   import HealthCheckAction from "./HealthCheckAction.svelte";
-  import HostOfflineAction from "./HostOfflineAction.svelte";
   import Instances from "./Instances.svelte";
   import { m } from "./messages";
   import ProtectionAction from "./ProtectionAction.svelte";
@@ -40,7 +39,6 @@
       <ProtectionAction service={resource.data.service} {changes} />
       <HealthCheckAction service={resource.data.service} {changes} clusters={[...new Set(endpoints.map(({ cluster }) => cluster))]} />
     {/if}
-    <HostOfflineAction suggestions={[...new Set(endpoints.map(({ ip }) => ip))]} />
   {/snippet}
   <Load {resource}>
     {#snippet children(list)}

@@ -1,19 +1,16 @@
-//! The routes under `/lanes` and `/zone-affinity`.
+//! The routes that list and change lanes, and those under `/zone-affinity`.
 
 use axum::Json;
 use diwan_core_clock::unix_ms;
-use diwan_core_rollout::{BASE_LANE, LANE_LABEL, Routing, RuleError, Rules, join_instances};
+use diwan_core_rollout::{LANE_LABEL, Routing, RuleError, Rules, join_instances};
 use diwan_wire_admin::config::{Audience, ConfigItemList, GrayRelease};
 use diwan_wire_admin::instances::AppInstance;
 use diwan_wire_admin::lanes::{
-    DeleteLaneQuery, LATENCY_BOUNDS_MS, Lane, LaneList, LaneRecord, LaneState, LaneStatus,
-    LaneTraffic, LaneTrafficSummary, SaveLaneQuery, ZoneAffinity,
+    DeleteLaneQuery, Lane, LaneList, LaneRecord, LaneState, SaveLaneQuery, ZoneAffinity,
 };
 use diwan_wire_admin::metrics::QueryResult;
-use diwan_wire_admin::proxies::ProxyStatusList;
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason, VersionQuery};
-use serde::de::IgnoredAny;
 
 use super::observation::observe_cluster;
 use super::{change_rules, committed_routing, rule_error};
@@ -169,7 +166,7 @@ async fn check_may_delete(
 }
 
 /// Returns the name of a configuration that has a gray release for the lane.
-async fn find_gray_item(admin: &Admin, lane: &str) -> Result<Option<String>, ApiError> {
+pub(super) async fn find_gray_item(admin: &Admin, lane: &str) -> Result<Option<String>, ApiError> {
     if !has_role(admin, "config") {
         return Ok(None);
     }
@@ -187,119 +184,12 @@ async fn find_gray_item(admin: &Admin, lane: &str) -> Result<Option<String>, Api
         .map(|item| item.name))
 }
 
-fn is_member(routing: &Routing, instance: &AppInstance, lane: &str) -> bool {
+pub(super) fn is_member(routing: &Routing, instance: &AppInstance, lane: &str) -> bool {
     let mut lanes = instance
         .connections
         .iter()
         .flat_map(|it| routing.lanes_of(it));
     lanes.any(|record| record.lane.name == lane)
-}
-
-pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatus> {
-    let name = call.path_parameter("name");
-    let routing = committed_routing(&admin).await?;
-    let record = routing.rules().lane(name).map_err(rule_error)?.clone();
-
-    let report = observe_cluster(&admin, &routing, None).await;
-    let mut warnings = report.warnings();
-    warnings.extend(
-        report
-            .lagging_node()
-            .map(|node| format!("the node {node} has not applied the lane")),
-    );
-
-    let mut members = join_instances(report.observation.connections);
-    let services = routing.services_without_base(name, &members).into_iter();
-    warnings.extend(services.map(|service| format!("the base has no instance of {service}")));
-    members.retain(|instance| is_member(&routing, instance, name));
-    warnings.extend(
-        members
-            .iter()
-            .filter_map(|it| describe_member_problem(&routing, it)),
-    );
-
-    warnings.extend(describe_missing_jobs(&admin, &record.lane).await);
-
-    let path = "/registry/v1/proxies?limit=100000";
-    let ProxyStatusList { proxies, .. } = read_role_route(&admin, "registry", path).await?;
-    if record.state == LaneState::Active {
-        if record.lane.entry.is_some() && proxies.is_empty() {
-            warnings
-                .push("no managed proxy is running, so nothing applies the entry rule".to_owned());
-        }
-        if let Some(condition) = &record.lane.abort_when
-            && let Err(error) = evaluate_condition(&admin, condition).await
-        {
-            warnings.push(format!("the abort condition cannot be evaluated: {error}"));
-        }
-    }
-
-    let traffic = Vec::from_iter(proxies.iter().flat_map(|proxy| &proxy.lanes));
-    Ok(Json(LaneStatus {
-        record,
-        instances: members.into_iter().map(|instance| instance.id).collect(),
-        traffic: summarize_traffic(&traffic, name),
-        base_traffic: summarize_traffic(&traffic, BASE_LANE),
-        warnings,
-    }))
-}
-
-/// A lane may precede its jobs, so a misspelt name is not rejected.
-async fn describe_missing_jobs(admin: &Admin, lane: &Lane) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for job in &lane.jobs {
-        let path = format!("/job/v1/jobs/{}", percent_encode(job));
-        match read_role_route::<IgnoredAny>(admin, "job", &path).await {
-            Ok(_) => {}
-            Err(error) if error.status == 404 => {
-                warnings.push(format!("the job {job} does not exist"));
-            }
-            // The other requests would fail in the same way.
-            Err(_) => break,
-        }
-    }
-    warnings
-}
-
-fn describe_member_problem(routing: &Routing, member: &AppInstance) -> Option<String> {
-    let id = &member.id;
-    if let Some(evidence) = &member.ambiguity {
-        return Some(format!(
-            "several processes share {id}, because {evidence}; only the connections that match a selector are in the lane"
-        ));
-    }
-
-    let is_in_two_lanes = member.connections.iter().any(|connection| {
-        let lanes = routing.lanes_of(connection).into_iter();
-        lanes.filter(|it| it.state != LaneState::Promoted).count() > 1
-    });
-    is_in_two_lanes.then(|| format!("{id} is in two lanes, so it receives no work"))
-}
-
-fn summarize_traffic(reports: &[&LaneTraffic], lane: &str) -> LaneTrafficSummary {
-    let mut summary = LaneTrafficSummary::default();
-    let mut buckets = [0_u64; LATENCY_BOUNDS_MS.len() + 1];
-    for report in reports.iter().filter(|report| report.lane == lane) {
-        summary.requests = summary.requests.saturating_add(report.requests);
-        summary.errors = summary.errors.saturating_add(report.errors);
-        for (sum, count) in buckets.iter_mut().zip(&report.latency_buckets) {
-            *sum = sum.saturating_add(*count);
-        }
-    }
-
-    summary.p50_ms = percentile_bound_ms(&buckets, 50);
-    summary.p99_ms = percentile_bound_ms(&buckets, 99);
-    summary
-}
-
-fn percentile_bound_ms(buckets: &[u64], percentile: u128) -> Option<u64> {
-    let total: u128 = buckets.iter().copied().map(u128::from).sum();
-    let mut below = 0;
-    let index = buckets.iter().position(|count| {
-        below += u128::from(*count);
-        below > 0 && below * 100 >= total * percentile
-    })?;
-    LATENCY_BOUNDS_MS.get(index).copied()
 }
 
 pub(super) async fn show_zone_affinity(admin: Admin, _: ApiRequest) -> Reply<ZoneAffinity> {
@@ -311,37 +201,4 @@ pub(super) async fn set_zone_affinity(admin: Admin, call: ApiRequest) -> Reply<E
     let affinity: ZoneAffinity = call.json()?;
     change_rules(&admin, &|rules| rules.set_zone_affinity(&affinity)).await?;
     Ok(Json(Empty {}))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn traffic_of_all_gateways_is_added_for_one_lane() {
-        let report = |lane: &str, latency_buckets: &[u64]| LaneTraffic {
-            lane: lane.to_owned(),
-            requests: latency_buckets.iter().sum(),
-            errors: 1,
-            latency_buckets: latency_buckets.to_vec(),
-        };
-        let reports = [
-            report("gray", &[0, 60]),
-            report("gray", &[0, 0, 38, 2]),
-            report("base", &[9]),
-        ];
-        let reports = Vec::from_iter(&reports);
-
-        let expected = LaneTrafficSummary {
-            requests: 100,
-            errors: 2,
-            p50_ms: Some(2),
-            p99_ms: Some(10),
-        };
-        assert_eq!(summarize_traffic(&reports, "gray"), expected);
-        assert_eq!(
-            summarize_traffic(&reports, "idle"),
-            LaneTrafficSummary::default()
-        );
-    }
 }

@@ -3,7 +3,9 @@
 //! The registry stores the rules and derives the routing that all roles follow. This module changes
 //! the rules, and combines what the roles of all nodes report about their clients.
 
+mod drains;
 mod instances;
+mod lane_status;
 mod lanes;
 mod observation;
 mod supervisor;
@@ -32,11 +34,11 @@ pub(super) fn rollout_routes(admin: Admin) -> axum::Router {
     ApiRouter::new(admin)
         .bind(routes::LIST_INSTANCES, instances::list_instances)
         .bind(routes::SHOW_INSTANCE, instances::show_instance)
-        .bind(routes::DRAIN_INSTANCE, instances::drain_instance)
-        .bind(routes::UNDO_DRAIN, instances::undo_drain)
+        .bind(routes::DRAIN_INSTANCE, drains::drain_instance)
+        .bind(routes::UNDO_DRAIN, drains::undo_drain)
         .bind(routes::LIST_LANES, lanes::list_lanes)
         .bind(routes::CREATE_LANE, lanes::create_lane)
-        .bind(routes::SHOW_LANE, lanes::show_lane)
+        .bind(routes::SHOW_LANE, lane_status::show_lane)
         .bind(routes::REPLACE_LANE, lanes::replace_lane)
         .bind(routes::PROMOTE_LANE, lanes::promote_lane)
         .bind(routes::ABORT_LANE, lanes::abort_lane)

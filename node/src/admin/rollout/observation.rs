@@ -31,6 +31,8 @@ struct NodeReport {
     revision: Option<u64>,
     socket_prefix: Option<String>,
     connections: Vec<InstanceConnection>,
+    /// Release 0.3 omits it.
+    silent_sockets: Option<Vec<String>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +48,8 @@ enum ReportError {
 pub(super) struct ClusterReport {
     pub(super) observation: Observation,
     failures: BTreeMap<String, ReportError>,
+    /// A node that responds with release 0.3.
+    pub(super) older_node: Option<String>,
 }
 
 impl ClusterReport {
@@ -95,17 +99,19 @@ async fn own_report(admin: &Admin, query: &ConnectionQuery) -> NodeReport {
     let prefix = socket_prefix(name, admin.process.started_ms);
 
     let mut connections = Vec::new();
+    let mut silent_sockets = Vec::new();
     for state in admin.roles.iter() {
         let Some(running) = state.running.get() else {
             continue;
         };
+        let to_socket = |id| format!("{prefix}{}-{id}", state.role.name);
         for mut connection in running.connections(query).await {
             connection.node.clone_from(name);
-            connection.socket = connection
-                .socket
-                .map(|id| format!("{prefix}{}-{id}", state.role.name));
+            connection.socket = connection.socket.map(to_socket);
             connections.push(connection);
         }
+        // This comes second, so that it includes every silent socket that is missing above.
+        silent_sockets.extend(running.silent_sockets().await.into_iter().map(to_socket));
     }
 
     let mut roles = admin.roles.iter();
@@ -115,6 +121,7 @@ async fn own_report(admin: &Admin, query: &ConnectionQuery) -> NodeReport {
         revision,
         socket_prefix: is_serving.then_some(prefix),
         connections,
+        silent_sockets: Some(silent_sockets),
     }
 }
 
@@ -126,6 +133,7 @@ async fn fetch_report(
     let is_own = *node == admin.process.name;
     let query = ConnectionQuery {
         omits_copies: hosts.is_none() && !is_own,
+        includes_sources: hosts.is_some(),
         hosts,
     };
     if is_own {
@@ -181,6 +189,9 @@ pub(super) async fn observe_cluster(
             Ok(_) | Err(ReportError::Rejected(_)) => NodeState::Lagging,
             Err(ReportError::Silent) => NodeState::Silent,
         };
+        if result.as_ref().is_ok_and(|it| it.silent_sockets.is_none()) {
+            cluster.older_node = Some(name.clone());
+        }
         let report = result.unwrap_or_else(|error| {
             cluster.failures.insert(name.clone(), error);
             NodeReport::default()
@@ -191,6 +202,7 @@ pub(super) async fn observe_cluster(
             name,
             state,
             socket_prefix: report.socket_prefix,
+            silent_sockets: report.silent_sockets.unwrap_or_default(),
         });
     }
 

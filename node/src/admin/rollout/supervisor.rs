@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use diwan_core_clock::unix_ms;
-use diwan_core_rollout::{Routing, Rules};
+use diwan_core_rollout::{Drain, Routing, Rules};
 use diwan_wire_admin::ApiError;
 use diwan_wire_admin::lanes::{LaneRecord, LaneState};
 use tokio::time::{Instant, sleep};
@@ -48,7 +48,7 @@ pub(super) async fn follow_drains(admin: Admin) {
 
 async fn advance_drains(admin: &Admin, routing: &Routing) -> Result<(), ApiError> {
     let drains = &routing.rules().drains;
-    let hosts = drains.iter().map(|drain| drain.host.clone());
+    let hosts = drains.iter().flat_map(Drain::observed_hosts);
     let report = observe_cluster(admin, routing, Some(hosts.collect())).await;
 
     let advanced = Vec::from_iter(

@@ -115,7 +115,7 @@ impl Host {
     }
 
     /// Returns the host's lane, or `None` for a host of the base.
-    pub(super) fn lane(&self) -> Option<&str> {
+    pub(crate) fn lane(&self) -> Option<&str> {
         let lane = self.metadata.get(LANE_LABEL)?;
         (lane != BASE_LANE).then_some(lane)
     }

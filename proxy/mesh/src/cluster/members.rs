@@ -229,6 +229,11 @@ impl Members {
         [lane, may_use_base.then_some(&self.base)]
     }
 
+    pub(crate) fn has_healthy_member(&self, mark: &LaneMark) -> bool {
+        let mut hosts = self.hosts.iter();
+        hosts.any(|host| host.lane() == Some(&mark.name) && host.is_healthy())
+    }
+
     /// Selects a host of a [group](Cluster::group) for the next request.
     pub(crate) fn choose(
         &self,

@@ -353,7 +353,7 @@ impl RequestStage<'_> {
         }
 
         let (mark, meter) = lanes.enter(request, &self.options.claims)?;
-        self.record.lane_meter = Some(meter);
+        self.record.lane = Some((mark.clone(), meter));
         mark
     }
 

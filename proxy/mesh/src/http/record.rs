@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, Permit};
 use crate::failure::{Cause, Failure};
 use crate::filter::PayloadLimit;
 use crate::headers::Headers;
-use crate::lanes::LaneMeter;
+use crate::lanes::{LaneMark, LaneMeter};
 use crate::metrics::Downstream as Counter;
 use crate::request::{HttpParts, Request};
 use crate::zipkin::{Reporter, Span};
@@ -63,7 +63,7 @@ pub(super) struct RequestRecord {
     bytes_sent: u64,
     /// The selected cluster, even if the proxy generates the response itself.
     pub(super) cluster: Option<Arc<Cluster>>,
-    pub(super) lane_meter: Option<Arc<LaneMeter>>,
+    pub(super) lane: Option<(Option<LaneMark>, Arc<LaneMeter>)>,
     pub(super) permit: Option<Permit>,
     pub(super) attempt: Option<Attempt>,
     /// The failure for which the proxy has generated the response or ended it early.
@@ -89,7 +89,7 @@ impl RequestRecord {
             bytes_received: 0,
             bytes_sent: 0,
             cluster: None,
-            lane_meter: None,
+            lane: None,
             permit: None,
             attempt: None,
             failure: None,
@@ -153,6 +153,15 @@ impl RequestRecord {
         }
     }
 
+    /// A request that has failed or was transcoded has no attempt, so its cluster decides.
+    fn has_stayed_in_lane(&self, mark: &LaneMark) -> bool {
+        match (&self.attempt, &self.cluster) {
+            (Some(attempt), _) => attempt.host.lane() == Some(&mark.name),
+            (None, Some(cluster)) => mark.is_strict || cluster.members().has_healthy_member(mark),
+            (None, None) => false,
+        }
+    }
+
     /// Returns the result as an HTTP status.
     fn result_status(&self) -> u16 {
         match (&self.failure, self.grpc_status) {
@@ -181,8 +190,10 @@ impl Drop for RequestRecord {
         metrics.add(worker, Counter::RequestFailed, failure.is_some().into());
         metrics.add(worker, Counter::RequestReset, (!self.is_complete).into());
         metrics.record_duration(worker, duration);
-        if let Some(meter) = &self.lane_meter {
-            meter.record(code, duration);
+        match &self.lane {
+            Some((Some(mark), meter)) if !self.has_stayed_in_lane(mark) => meter.record_fallback(),
+            Some((_, meter)) => meter.record(code, duration),
+            None => {}
         }
 
         if let Some(failure) = failure {

@@ -73,12 +73,22 @@ pub struct Connection {
     /// Whether the client's stream has closed. Later calls on the connection are rejected as
     /// unregistered.
     is_closed: AtomicBool,
+    is_silent: AtomicBool,
 }
 
 impl Connection {
     /// Returns the connection ID that the client receives and that the Open API lists.
     pub fn name(&self) -> String {
         format!("{}_{}", self.id, self.peer)
+    }
+
+    /// Returns whether the node has given up on the client because it did not respond.
+    pub fn is_silent(&self) -> bool {
+        self.is_silent.load(Relaxed)
+    }
+
+    pub(super) fn mark_silent(&self) {
+        self.is_silent.store(true, Relaxed);
     }
 
     fn mark_active(&self) {
@@ -222,6 +232,7 @@ pub async fn serve_streams<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             session: OnceLock::new(),
             is_active: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
+            is_silent: AtomicBool::new(false),
         };
         tokio::spawn(serve_connection(
             service.clone(),
@@ -396,6 +407,7 @@ impl GrpcService {
                 Err(_) if connection.take_activity() => continue,
                 Err(_) if was_probed => {
                     self.configuration.rejections.silent.fetch_add(1, Relaxed);
+                    connection.mark_silent();
                     break;
                 }
                 // Probe an idle client once. It must respond before the next timeout.

@@ -33,8 +33,9 @@ use super::grpc::{Connection, GrpcService};
 
 /// Maximum number of pushes queued for a client. When the queue is full, the sending task waits.
 const PUSHES_MAX: usize = 64;
-/// Idle time after which a connection is pinged, and the timeout of that ping.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// Idle time after which a connection is pinged, and the timeout of that ping. With the registry's
+/// grace period, a provider that loses power leaves the lists within 15 s.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(6);
 
 /// The body of a request. It reopens the receive window as it is read.
 pub(super) struct RequestBody(RecvStream);
@@ -118,6 +119,7 @@ pub(super) async fn serve_connection(
             if last_active.elapsed() < KEEPALIVE_INTERVAL {
                 idle.as_mut().reset(last_active + KEEPALIVE_INTERVAL);
             } else if is_pinging || pings.send_ping(Ping::opaque()).is_err() {
+                connection.mark_silent();
                 return Poll::Ready(());
             } else {
                 is_pinging = true;

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use diwan_core_net::bolt::{Handler, Incoming, Responder};
-use diwan_wire_bolt::{Frame, Status};
+use diwan_wire_bolt::{Command, Frame, Status};
 use diwan_wire_registry::{
     Answer, BaseRegister, Codec, DataBox, DecodeError, EventType, RegisterResponse, Request, Scope,
     SyncConfigResponse, SyncResult,
@@ -12,6 +12,7 @@ use diwan_wire_registry::{
 
 use super::access::AuthenticationError;
 use super::compress::AcceptedFormats;
+use super::silence::Liveness;
 use super::{Client, RegistryContext};
 use crate::state::{
     ConnectionId, DEFAULT_CELL, Publication, RegistId, Rejection, ServiceName, Subscription,
@@ -89,7 +90,11 @@ impl Drop for ClientConnection {
 
 impl Handler for ClientConnection {
     fn response(&self, frame: &Frame<'_>) -> bool {
-        self.shared.handle_push_response(self.id, frame);
+        if frame.head.command != Command::Heartbeat {
+            self.shared.handle_push_response(self.id, frame);
+        } else if let Some(client) = self.shared.clients.borrow_mut().get_mut(&self.id) {
+            client.liveness.responds_to_heartbeats = true;
+        }
         true
     }
 
@@ -121,6 +126,7 @@ impl Handler for ClientConnection {
                     connection,
                     codec,
                     accepts: AcceptedFormats::default(),
+                    liveness: Liveness::default(),
                 },
             );
             self.shared

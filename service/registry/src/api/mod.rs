@@ -19,10 +19,11 @@ mod push;
 mod registrants;
 mod rollout;
 mod session;
+mod silence;
 mod switches;
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -292,6 +293,7 @@ struct Client {
     codec: Codec,
     /// Optional push formats that the client supports.
     accepts: AcceptedFormats,
+    liveness: silence::Liveness,
 }
 
 #[expect(
@@ -309,6 +311,7 @@ struct RegistryContext {
     nodes: Option<NodeTransport>,
     addresses: Addresses,
     clients: RefCell<HashMap<ConnectionId, Client>>,
+    silent_sockets: RefCell<VecDeque<ConnectionId>>,
     next_connection: Cell<u64>,
     /// Number of rejected registrations.
     rejected_registrations: Cell<u64>,
@@ -352,6 +355,7 @@ impl RegistryContext {
             nodes,
             addresses,
             clients: RefCell::default(),
+            silent_sockets: RefCell::default(),
             next_connection: Cell::new(1),
             rejected_registrations: Cell::new(0),
             malformed_requests: Cell::new(0),

@@ -83,12 +83,14 @@ impl RegistryContext {
         let drained_hosts = rules.drains.iter().map(|drain| drain.host.clone());
         let query = ConnectionQuery {
             hosts: has_only_drains.then(|| drained_hosts.collect()),
-            omits_copies: false,
+            ..ConnectionQuery::default()
         };
 
         let mut registrations = self.registry.borrow().registrations(&query);
         // Only a client's own node has its source address, and all nodes must derive the same.
-        registrations.iter_mut().for_each(|it| it.peer = None);
+        registrations
+            .iter_mut()
+            .for_each(|it| (it.peer, it.source) = (None, None));
         let routing = Arc::new(Routing::derive(
             rules,
             revision,

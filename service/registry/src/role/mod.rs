@@ -361,8 +361,12 @@ impl RegistryService for RegistryHttp {
         Box::pin(self.list_all_services())
     }
 
-    fn nacos_closed(&self, connection: u64) {
-        self.close_nacos(connection);
+    fn nacos_closed(&self, connection: u64, is_silent: bool) {
+        if is_silent {
+            self.close_silent_nacos(connection);
+        } else {
+            self.close_nacos(connection);
+        }
     }
 
     fn instances(&self) -> Task<'_, Option<Vec<RegisteredInstance>>> {
@@ -400,6 +404,10 @@ impl Running for RegistryHttp {
 
     fn connections<'a>(&'a self, query: &'a ConnectionQuery) -> Task<'a, Vec<InstanceConnection>> {
         Box::pin(self.registry.application_connections(query.clone()))
+    }
+
+    fn silent_sockets(&self) -> Task<'_, Vec<String>> {
+        Box::pin(self.registry.silent_sockets())
     }
 
     fn security_notes(&self) -> Task<'_, Vec<String>> {

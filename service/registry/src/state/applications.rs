@@ -6,6 +6,7 @@ use diwan_core_rollout::{INSTANCE_LABEL, Identity};
 use diwan_service_role::ConnectionQuery;
 use diwan_wire_admin::instances::InstanceConnection;
 
+use super::connection::ConnectionId;
 use super::instance::Owner;
 use super::listed_instance::ListedInstance;
 use super::origin::OWN;
@@ -17,18 +18,37 @@ impl Registry {
     /// Returns the registrations of applications. For a query with addresses, it also finds their
     /// unacknowledged pushes and whether they are the last of their services.
     pub fn registrations(&self, query: &ConnectionQuery) -> Vec<InstanceConnection> {
+        let at_sources = self.connections.values().filter(|client| {
+            query.includes_sources
+                && client
+                    .own_host()
+                    .is_some_and(|host| query.includes_host(&host))
+        });
+        let from_sources = BTreeSet::from_iter(
+            at_sources
+                .flat_map(|client| &client.publishers)
+                .map(|(service, id)| (*service, id)),
+        );
+        let services_of_sources =
+            BTreeSet::from_iter(from_sources.iter().map(|(service, _)| *service));
+
         let mut registrations = Vec::new();
         for service_id in self.services.ids() {
             let service = &self.services[service_id];
-            if !service.has_instance(|it| query.includes_host(&it.host())) {
+            if !services_of_sources.contains(&service_id)
+                && !service.has_instance(|it| query.includes_host(&it.host()))
+            {
                 continue;
             }
 
             let entries = service.list_entries(self.controls.offline());
 
             for entry in &entries {
-                let instance = entry.parse(&service.name);
-                let Some(instance) = instance.filter(|it| query.includes_host(&it.host())) else {
+                let instance = entry.parse(&service.name).filter(|it| {
+                    query.includes_host(&it.host())
+                        || from_sources.contains(&(service_id, entry.id))
+                });
+                let Some(instance) = instance else {
                     continue;
                 };
                 let owner = service.copy(entry.id, OWN).map(|copy| copy.owner);
@@ -37,14 +57,20 @@ impl Registry {
                 }
 
                 let mut registration = instance.to_connection();
-                if let Some(Owner::Connection(id)) = owner {
-                    let peer = self.connections.get(&id).and_then(|client| client.ip());
+                let placement = self.routing.place(&instance);
+                registration.is_hidden = placement.is_hidden;
+                if let Some(Owner::Connection(id)) = owner
+                    && let Some(client) = self.connections.get(&id)
+                {
+                    let peer = client.ip();
+                    registration.source =
+                        client.own_host().filter(|host| *host != registration.host);
                     registration.socket = peer.map(|_| id.0.to_string());
                     registration.peer = peer.map(|peer| peer.to_string());
                 }
                 if query.hosts.is_some() {
                     registration.is_last = self.is_last(service_id, &instance, &entries);
-                    if self.routing.place(&instance).is_drained {
+                    if placement.is_drained {
                         registration.pending = self.outdated_subscribers(service_id);
                     }
                 }
@@ -71,6 +97,19 @@ impl Registry {
             .collect()
     }
 
+    /// Returns whether a client has published data.
+    pub fn has_instances(&self, connection: ConnectionId) -> bool {
+        let client = self.connections.get(&connection);
+        client.is_some_and(|client| !client.publishers.is_empty())
+    }
+
+    /// Returns whether a client has registered a drained instance.
+    pub fn is_drained(&self, connection: ConnectionId) -> bool {
+        let client = self.connections.get(&connection);
+        let is_drained = |it: &ListedInstance<'_>| self.routing.place(it).is_drained.then_some(());
+        client.is_some_and(|client| self.find_in_own_instances(client, is_drained).is_some())
+    }
+
     /// Returns whether no other process could serve the calls of `instance`.
     fn is_last(
         &self,
@@ -81,7 +120,10 @@ impl Registry {
         let own = describe_candidate(&self.routing, instance);
         let can_take_over = |other: ListedInstance<'_>| {
             let is_same_process = other.host() == instance.host()
-                && other.label(INSTANCE_LABEL) == instance.label(INSTANCE_LABEL);
+                && other.label(INSTANCE_LABEL) == instance.label(INSTANCE_LABEL)
+                && (other.port() == instance.port()
+                    || other.process_hint().fact != instance.process_hint().fact
+                    || other.label(INSTANCE_LABEL).is_some());
             let other = describe_candidate(&self.routing, &other);
             !is_same_process && other.is_available && other.placement.can_replace(&own.placement)
         };

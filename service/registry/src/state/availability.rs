@@ -1,8 +1,11 @@
 //! The availability of single services, for metrics with a bounded number of series.
 
+use diwan_core_rollout::Identity as _;
+
 use super::edit;
 use super::ids::{RegistId, ServiceName};
 use super::instance::Owner;
+use super::listed_instance::ListedInstance;
 use super::registry::Registry;
 use super::service::Service;
 
@@ -34,17 +37,23 @@ impl Registry {
         &'a self,
         service: &'a Service,
     ) -> impl Iterator<Item = &'a RegistId> {
-        let available = service.visible_instances().filter(|(id, copy)| {
+        let is_routed = self.routed_addresses(&service.name);
+        let available = service.visible_instances().filter(move |(id, copy)| {
             let mut copies = service.publishers[*id].iter();
             let items = copy.data.items().flatten();
             let mut items = items.map(|data| service.edits.apply(data, self.controls.offline()));
             copies.any(|copy| copy.owner != Owner::Held)
-                && items.any(|data| edit::is_available(&data))
+                && items.any(|data| {
+                    let instance = ListedInstance::parse(&service.name, id, &copy.cell, &data);
+                    edit::is_available(&data)
+                        && instance
+                            .is_none_or(|it| is_routed(&it.host(), it.port().unwrap_or_default()))
+                })
         });
         available.map(|(id, _)| id)
     }
 
-    /// Returns the number of a service's instances that are connected, enabled and healthy.
+    /// Returns the number of a service's instances that are connected, enabled, healthy and routed.
     pub fn available_instance_count(&self, name: &ServiceName) -> usize {
         let service = self.names.get(name).map(|id| &self.services[*id]);
         service.map_or(0, |service| self.available_instances(service).count())

@@ -88,6 +88,11 @@ impl<'a> ListedInstance<'a> {
         matches!(self.framework(), Framework::Dubbo | Framework::SofaRpc)
     }
 
+    /// Returns whether Dubbo has registered the instance for an application, not an interface.
+    pub(super) fn is_dubbo_application(&self) -> bool {
+        self.framework() == Framework::Dubbo && !self.service.data_id.starts_with("providers:")
+    }
+
     pub(super) fn framework(&self) -> Framework {
         let source = self.parameter("preserved.register.source");
         if self.service.data_id.starts_with("providers:") || self.data.contains("dubbo.metadata.") {
@@ -117,7 +122,7 @@ impl<'a> ListedInstance<'a> {
     }
 
     /// One process has one port for each framework and protocol.
-    fn process_hint(&self) -> ProcessHint {
+    pub(super) fn process_hint(&self) -> ProcessHint {
         let fact = match self.framework() {
             Framework::Dubbo => match self.parameter("protocol") {
                 Some(protocol) => format!("port of Dubbo over {protocol}"),
@@ -154,6 +159,7 @@ impl<'a> ListedInstance<'a> {
             name: self.service.data_id.clone(),
             host: self.host().into_owned(),
             port: Some(self.port),
+            group: Some(self.service.group.clone()),
             labels,
             process_hint: Some(self.process_hint()),
             is_available: self.is_available(),

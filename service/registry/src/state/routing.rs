@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use diwan_core_rollout::{
     BASE_LANE, Candidate, Framework, Identity, LANE_LABEL, ROUTES_LANES_LABEL, Routing, Viewpoint,
-    ZONE_LABEL, select_providers,
+    ZONE_LABEL, normalize_host, select_providers,
 };
 use diwan_wire_admin::instances::{ConnectionKind, InstanceConnection};
 
@@ -42,13 +42,15 @@ pub(super) fn describe_candidate(routing: &Routing, instance: &ListedInstance<'_
 /// Removes the entries that a subscriber must not see, and adds lanes and weights to the others.
 pub(super) fn apply_routing(
     routing: &Routing,
-    service: &ServiceName,
+    service: &Service,
     viewpoint: &Viewpoint,
     entries: &mut Vec<ListEntry<'_>>,
 ) {
-    if routing.is_empty() {
+    if !service.is_routed_by(routing) {
         return;
     }
+    let has_had_edits = service.has_had_routing_edits;
+    let service = &*service.name;
 
     let instances = entries.iter().filter_map(|entry| entry.parse(service));
     let candidates =
@@ -67,7 +69,16 @@ pub(super) fn apply_routing(
             return false;
         };
 
-        let edit = routing_edit(&instance, candidate, viewpoint, has_lane);
+        let mut edit = routing_edit(&instance, candidate, viewpoint, has_lane);
+        if has_had_edits && instance.is_dubbo_application() {
+            let base = (
+                LANE_LABEL.to_owned(),
+                Parameter::Value(BASE_LANE.to_owned()),
+            );
+            for (name, value) in [base, instance.scaled_weight(100)] {
+                edit.entry(name).or_insert(value);
+            }
+        }
         if !edit.is_empty() {
             entry.data = entry.data.as_ref().map(|data| edit::with_edit(data, &edit));
         }
@@ -106,6 +117,10 @@ fn routing_edit(
 }
 
 impl Service {
+    pub(super) fn is_routed_by(&self, routing: &Routing) -> bool {
+        !routing.is_empty() || self.has_had_routing_edits
+    }
+
     /// Returns whether `predicate` holds for one of the applications that provide the service.
     pub(super) fn has_instance(&self, predicate: impl Fn(&ListedInstance<'_>) -> bool) -> bool {
         self.visible_instances().any(|(id, copy)| {
@@ -135,8 +150,15 @@ impl Registry {
             hosts.is_none_or(|hosts| hosts.contains(&*instance.host()))
                 && routing.place(instance) != previous.place(instance)
         };
+        let was_edited = |instance: &ListedInstance<'_>| {
+            let placement = previous.place(instance);
+            instance.is_dubbo_application()
+                && (placement.lane.is_some() || placement.weight_percent.is_some())
+        };
         for service in self.services.ids() {
             if self.services[service].has_instance(has_moved) {
+                self.services[service].has_had_routing_edits |=
+                    self.services[service].has_instance(was_edited);
                 self.notify_service_changed(service, now);
             }
         }
@@ -211,11 +233,19 @@ impl Registry {
         client: &Connection,
         read: impl Fn(&ListedInstance<'_>) -> T,
     ) -> Option<T> {
+        self.find_in_own_instances(client, |it| Some(read(it)))
+    }
+
+    pub(super) fn find_in_own_instances<T>(
+        &self,
+        client: &Connection,
+        read: impl Fn(&ListedInstance<'_>) -> Option<T>,
+    ) -> Option<T> {
         client.publishers.iter().find_map(|(service, id)| {
             let service = &self.services[*service];
             let copy = service.copy(id, OWN)?;
             let data = copy.data.items().flatten().next()?;
-            ListedInstance::parse(&service.name, id, &copy.cell, &data).map(|it| read(&it))
+            ListedInstance::parse(&service.name, id, &copy.cell, &data).and_then(|it| read(&it))
         })
     }
 
@@ -227,18 +257,54 @@ impl Registry {
         viewpoint: &Viewpoint,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Vec<(&RegistId, String)> {
-        let Some(service) = self.find_service(name).filter(|_| !self.routing.is_empty()) else {
+        let Some(service) = self
+            .find_service(name)
+            .filter(|it| it.is_routed_by(&self.routing))
+        else {
             return self.edited_instances(name);
         };
 
         let mut entries = service.list_entries(self.controls.offline());
         entries.retain(|entry| entry.data.as_deref().is_some_and(&is_wanted));
-        apply_routing(&self.routing, name, viewpoint, &mut entries);
+        apply_routing(&self.routing, service, viewpoint, &mut entries);
 
         let entries = entries.into_iter();
         entries
             .filter_map(|entry| Some((entry.id, entry.data?)))
             .collect()
+    }
+
+    /// Returns whether callers get the instance at an address, as far as lanes and drains decide.
+    pub fn routed_addresses(&self, name: &ServiceName) -> impl Fn(&str, u16) -> bool + use<> {
+        let mut withheld = BTreeSet::new();
+        if let Some(service) = self.find_service(name).filter(|_| !self.routing.is_empty()) {
+            let entries = service.list_entries(self.controls.offline());
+            let instances = Vec::from_iter(entries.iter().filter_map(|entry| entry.parse(name)));
+            let candidates = Vec::from_iter(
+                instances
+                    .iter()
+                    .map(|it| describe_candidate(&self.routing, it)),
+            );
+
+            // The members of lanes are of no use to a subscriber in the base.
+            let mut subscribers = service
+                .subscribers
+                .keys()
+                .filter_map(|(id, _)| self.connections.get(id));
+            let lacks_base = !candidates
+                .iter()
+                .any(|it| it.is_available && it.placement.is_in_base())
+                && subscribers.any(|client| client.viewpoint.lane.is_none());
+            for (instance, Candidate { placement, .. }) in instances.iter().zip(candidates) {
+                if placement.is_hidden || lacks_base && placement.lane.is_some() {
+                    withheld.insert((instance.host().into_owned(), instance.port()));
+                }
+            }
+        }
+        move |host, port| {
+            withheld.is_empty()
+                || !withheld.contains(&(normalize_host(host).into_owned(), Some(port)))
+        }
     }
 
     /// Returns whether a drain waits for the acknowledgements of a service's pushes.
@@ -252,6 +318,16 @@ impl Registry {
 }
 
 impl Connection {
+    /// Returns the address that a connected client reports, or else that from which it connects.
+    pub(super) fn own_host(&self) -> Option<String> {
+        let peer = self.ip()?;
+        Some(
+            self.identity
+                .as_ref()
+                .map_or_else(|| peer.to_string(), |it| it.host().into_owned()),
+        )
+    }
+
     /// Returns the client as it describes itself, or else by the address from which it connects.
     pub(super) fn reported_identity(&self) -> InstanceConnection {
         let peer = self.ip().map(|ip| ip.to_string());

@@ -78,6 +78,10 @@ pub(super) struct Service {
     pub(super) publishers: BTreeMap<RegistId, Copies>,
     /// Whether the service has had an instance since the node started.
     pub(super) has_had_instances: bool,
+    /// Whether the routing has changed the metadata of a Dubbo application. Its consumers do not
+    /// notice a removed key (apache/dubbo:.../DefaultServiceInstance.java, `equals`), so the keys
+    /// keep neutral values from then on.
+    pub(super) has_had_routing_edits: bool,
     /// Tombstones of unregistered instances. Copies up to the stored edition are hidden until the
     /// stored time.
     pub(super) withdrawn: BTreeMap<RegistId, (Edition, Duration)>,
@@ -110,6 +114,7 @@ impl Service {
             sum,
             publishers: BTreeMap::new(),
             has_had_instances: false,
+            has_had_routing_edits: false,
             withdrawn: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             watchers: BTreeSet::new(),
@@ -282,7 +287,7 @@ impl Service {
         let mut entries = self.list_entries(offline);
         entries
             .retain(|it| is_in_scope(it.cell) && it.data.as_deref().is_none_or(edit::is_available));
-        apply_routing(routing, &self.name, viewpoint, &mut entries);
+        apply_routing(routing, self, viewpoint, &mut entries);
         for ListEntry { cell, data, .. } in entries {
             if let Some(zone) = zones.get_mut(cell) {
                 zone.push(DataBox { data });

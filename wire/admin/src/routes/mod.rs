@@ -132,6 +132,8 @@ pub enum Access {
     Read(GrantKind),
     /// A viewer who is not limited to namespaces, an operator or an administrator.
     Viewer,
+    /// A user who may register the instance that the request names. The handler must check that.
+    Register,
     /// A user who may change some objects of a kind. The handler must check each change.
     WriteSome(GrantKind),
     /// A user who may change the object that the request names. The handler must check that.

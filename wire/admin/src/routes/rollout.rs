@@ -12,11 +12,11 @@ routes! {
         "Show an instance with its connections and its drain",
         [.returns::<AppInstance>()];
 
-    DRAIN_INSTANCE: Post "/instances/{id}/drain", Operator,
+    DRAIN_INSTANCE: Post "/instances/{id}/drain", Register,
         "Stop sending work to an instance",
         [.query::<DrainQuery>().returns::<DrainStatus>()];
 
-    UNDO_DRAIN: Delete "/instances/{id}/drain", Operator,
+    UNDO_DRAIN: Delete "/instances/{id}/drain", Register,
         "Send work to a drained instance again",
         [.returns::<Empty>()];
 

@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Args)]
 #[command(mut_arg("request_timeout", with_default("30s")))]
 pub(in crate::commands) struct Drain {
-    /// Address of the instance, its label diwan.instance, or LABEL@ADDRESS
+    /// Address of the instance, ADDRESS:PORT, its label diwan.instance, or LABEL@ADDRESS
     instance: String,
     /// Wait until the process can be stopped
     #[arg(long)]
@@ -34,11 +34,14 @@ pub(in crate::commands) struct Drain {
     /// Time over which the instance's weight rises after its restart
     #[arg(long, value_name = "DURATION", value_parser = parse_millis)]
     warm_up: Option<u64>,
-    /// Drain the last instance of a service or group without asking
+    /// Drain the last instance of a service or group without asking, and accept an incomplete drain
     #[arg(long)]
     force: bool,
+    /// Keep the instance drained until --undo, also across restarts
+    #[arg(long, conflicts_with = "warm_up")]
+    hold: bool,
     /// Send work to the instance again
-    #[arg(long, conflicts_with_all = ["wait", "cache_time", "warm_up", "force"])]
+    #[arg(long, conflicts_with_all = ["wait", "cache_time", "warm_up", "force", "hold"])]
     undo: bool,
     #[command(flatten)]
     node: Node,
@@ -63,11 +66,15 @@ impl RunCommand for Drain {
                     cache_ms: self.cache_time,
                     warm_up_ms: self.warm_up,
                     force,
+                    hold: self.hold,
                 };
                 api.post(&path).query(&query).fetch()
             })?;
         if self.wait {
             status = self.wait_until_drained(status)?;
+            if status.is_incomplete {
+                return Err(status.describe_incompleteness().into());
+            }
         }
 
         let text = || format_drain(&status) + &format_warnings(&status.warnings);
@@ -120,6 +127,10 @@ pub(super) fn format_drain(status: &DrainStatus) -> String {
             "{id} is draining, and waits for {}\n",
             status.describe_waiting()
         ),
+        DrainState::Drained if status.is_incomplete => format!("{id} is only partly drained\n"),
+        DrainState::Stopped if status.is_held => {
+            format!("{id} has stopped, and stays drained until --undo\n")
+        }
         DrainState::Drained => format!("{id} is drained and can be stopped\n"),
         DrainState::Stopped => format!("{id} has stopped, and returns when it has started again\n"),
         DrainState::WarmingUp => format!("{id} has restarted and is warming up\n"),

@@ -231,7 +231,7 @@ fn format_status(status: LaneStatus) -> String {
     ];
     let table = columns!(for row in rows;
         "LAST MINUTE" => row.0, "REQUESTS" => row.1.requests, "ERRORS" => describe_errors(row.1),
-        "P50" => bound(row.1.p50_ms), "P99" => bound(row.1.p99_ms));
+        "P50" => bound(row.1.p50_ms), "P99" => bound(row.1.p99_ms), "FALLBACKS" => row.1.fallbacks);
     format!("{text}\n{table}{}", format_warnings(&status.warnings))
 }
 

@@ -88,6 +88,7 @@ impl RegistryContext {
             0
         };
 
+        let is_routed = registry.routed_addresses(&service);
         CatalogService {
             service: service.to_string(),
             namespace: name.namespace_id().to_owned(),
@@ -96,7 +97,7 @@ impl RegistryContext {
             instances: hosts.len() + opaque,
             healthy: hosts
                 .iter()
-                .filter(|host| host.enabled && host.healthy)
+                .filter(|host| host.enabled && host.healthy && is_routed(&host.ip, host.port))
                 .count()
                 + opaque,
             subscribers: registry.subscriber_count(&service),
@@ -244,9 +245,11 @@ pub(in crate::api) async fn list_endpoints(
     let list = http.run_on_registry(move |shared| {
         let service = name.to_service();
         let edits = shared.nacos.edits.borrow();
+        let is_routed = shared.registry.borrow().routed_addresses(&service);
         let endpoints = page.items.into_iter().map(|host| {
             let edit = edits.get(&service, &Endpoint::from_instance(&name, &host));
             api::Endpoint {
+                withheld: !is_routed(&host.ip, host.port),
                 ip: host.ip,
                 port: host.port,
                 cluster: host.cluster_name,

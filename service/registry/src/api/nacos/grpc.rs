@@ -65,6 +65,12 @@ pub(super) struct GrpcClients {
 }
 
 impl GrpcClients {
+    fn remove(&mut self, grpc_connection: u64) -> Option<ConnectionId> {
+        let id = self.connections.remove(&grpc_connection)?;
+        self.clients.remove(&id);
+        Some(id)
+    }
+
     fn get_mut(&mut self, connection: ConnectionId) -> Result<&mut GrpcClient, ApiError> {
         let closed = || ApiError::unavailable("the connection is closed");
         self.clients.get_mut(&connection).ok_or_else(closed)
@@ -163,17 +169,26 @@ impl RegistryHttp {
     /// period.
     pub fn close_nacos(&self, connection: u64) {
         let _ = self.registry.tasks.send(Box::new(move |shared| {
-            let mut clients = shared.nacos.grpc.borrow_mut();
-            let Some(id) = clients.connections.remove(&connection) else {
+            let Some(id) = shared.nacos.grpc.borrow_mut().remove(connection) else {
                 return;
             };
 
-            clients.clients.remove(&id);
             let shared = shared.clone();
             tokio::task::spawn_local(async move {
                 tokio::time::sleep(RECONNECT_GRACE).await;
                 shared.update_registry(|registry, now| registry.handle_disconnect(id, now));
             });
+        }));
+    }
+
+    /// Like [`Self::close_nacos`], for a client that has already had its time to reconnect.
+    pub(crate) fn close_silent_nacos(&self, connection: u64) {
+        let _ = self.registry.tasks.send(Box::new(move |shared| {
+            let Some(id) = shared.nacos.grpc.borrow_mut().remove(connection) else {
+                return;
+            };
+            shared.record_silence(id);
+            shared.update_registry(|registry, now| registry.handle_disconnect(id, now));
         }));
     }
 }

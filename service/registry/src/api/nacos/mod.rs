@@ -101,6 +101,7 @@ impl RegistryHttp {
             let tick = move |shared: &Rc<RegistryContext>| {
                 shared.expire_leases();
                 shared.expire_udp_subscribers();
+                shared.check_silent_providers();
                 shared.update_routing();
                 shared.update_silent_ports();
                 if !view.is_paused() {

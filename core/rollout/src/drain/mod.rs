@@ -1,7 +1,10 @@
 //! The drain of one instance, from its start until the restarted process has its full weight.
 //!
 //! No protocol identifies a process. A drain therefore remembers the instance's open connections.
-//! The process has stopped when all of them have closed on a node that has kept running.
+//! The process has stopped when all of them have closed on a node that has kept running,
+//! unless the node has closed them because the process was silent.
+
+mod extent;
 
 use std::collections::BTreeSet;
 
@@ -11,8 +14,10 @@ use diwan_wire_admin::instances::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::join::{HostNames, claimed_ports, instance_id};
-use crate::{APPLICATION_LABEL, FRAMEWORK_LABEL, Framework, INSTANCE_LABEL, Identity};
+use crate::join::{HostNames, claimed_ports, instance_id, with_port};
+use crate::{FRAMEWORK_LABEL, Framework, Identity, InstanceName};
+
+pub use extent::registered_elsewhere;
 
 /// Spring Cloud LoadBalancer caches a list for 35 s, and Ribbon for 30 s.
 const CACHE_MS: u64 = 35_000;
@@ -30,6 +35,8 @@ const SILENT_NODE_WAIT_MS: u64 = 15_000;
 const STOPPED_RETENTION_MS: u64 = 3_600_000;
 const WARM_UP_STEP_PERCENT: u64 = 10;
 const SOCKETS_MAX: usize = 8;
+/// Takes the place of a socket that a node has closed. It belongs to no node, so it stays unknown.
+const SILENT_SOCKET: &str = "silent";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -58,6 +65,19 @@ pub struct Drain {
     ports: BTreeSet<u16>,
     /// Whether a named instance was the only process at its address.
     is_alone: bool,
+    /// The only port that is drained, if processes without names share the address.
+    port: Option<u16>,
+    /// The other addresses from which the instance has registered.
+    sources: BTreeSet<String>,
+    /// The source at which all connections belong to the instance.
+    own_source: Option<String>,
+    /// If it is not empty, only the registrations in these namespaces are drained.
+    pub namespaces: BTreeSet<String>,
+    pub is_held: bool,
+    /// Whether the drain counts as complete although it cannot attribute some work.
+    pub is_forced: bool,
+    /// The time at which a node closed the connection of the silent process.
+    silent_ms: Option<u64>,
     started_ms: u64,
     phase_started_ms: u64,
     /// The time at which all subscribers had a list without the instance.
@@ -84,6 +104,8 @@ pub struct NodeObservation {
     /// The start of the IDs of the node's sockets. It is `None` unless the node serves clients, so
     /// that a closed socket means that the client has closed it.
     pub socket_prefix: Option<String>,
+    /// The sockets of drained instances that the node has closed because they were silent.
+    pub silent_sockets: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,13 +148,19 @@ impl Drain {
                 .flat_map(claimed_ports)
                 .collect(),
             is_alone,
+            sources: connections
+                .iter()
+                .filter_map(|it| it.source.clone())
+                .collect(),
+            is_held: options.hold,
+            is_forced: options.force,
             started_ms: now_ms,
             phase_started_ms: now_ms,
             hidden_ms: None,
             cache_ms: options.cache_ms.or(cache_ms).unwrap_or(0),
             warm_up_ms: options.warm_up_ms.unwrap_or(0),
             keepalive: keepalive.max(),
-            sockets: BTreeSet::new(),
+            ..Self::default()
         };
         drain.sockets = drain.current_sockets(&connections, &Observation::default());
         drain
@@ -140,37 +168,19 @@ impl Drain {
 
     /// Returns the ID of the drained instance.
     pub fn id(&self) -> String {
-        instance_id(&self.host, self.name.as_deref())
+        with_port(&instance_id(&self.host, self.name.as_deref()), self.port)
     }
 
-    /// Returns whether the drain applies to a client at its address. `names` are the named
-    /// processes that are there now.
-    pub(crate) fn covers(
-        &self,
-        client: &(impl Identity + ?Sized),
-        names: Option<&BTreeSet<String>>,
-    ) -> bool {
-        let label = client.label(INSTANCE_LABEL);
-        let has_own_port = client.port().is_some_and(|port| self.ports.contains(&port));
-        // Another process may start at the address during the drain.
-        let has_other_port = client.port().is_some() && !has_own_port && !self.ports.is_empty();
+    /// Returns whether `name` can mean the drained instance.
+    pub fn is_named(&self, name: &InstanceName) -> bool {
+        let mut hosts = self.covered_hosts();
+        hosts.any(|host| name.matches_process(host, self.name.as_ref()))
+            && name.port().is_none_or(|port| self.ports.contains(&port))
+    }
 
-        let Some(name) = &self.name else {
-            // The restarted process may have other ports than the drained one.
-            return has_own_port
-                || self.phase == DrainPhase::WarmingUp
-                || label.is_none() && !has_other_port;
-        };
-        if let Some(label) = label {
-            return label == **name;
-        }
-
-        let has_neighbour = names.into_iter().flatten().any(|other| other != name);
-        has_own_port
-            || self.is_alone && !has_neighbour && !has_other_port
-            || client
-                .label(APPLICATION_LABEL)
-                .is_some_and(|it| it == **name)
+    /// Returns whether a node of release 0.3 would apply or store the drain incorrectly.
+    pub fn needs_upgrade(&self) -> bool {
+        self.is_held || self.port.is_some() || !self.namespaces.is_empty()
     }
 
     pub(crate) fn awaits_acknowledgements(&self) -> bool {
@@ -188,23 +198,25 @@ impl Drain {
         u8::try_from((steps + 1) * WARM_UP_STEP_PERCENT).ok()
     }
 
-    /// Splits the connections at the drain's address into those that it covers and the others.
+    /// Splits the connections at the drain's addresses into those that it covers and the others.
     fn partition_connections<'a>(
         &self,
         observation: &'a Observation,
     ) -> (Vec<&'a InstanceConnection>, Vec<&'a InstanceConnection>) {
-        let at_host = observation.connections.iter();
-        let at_host = at_host.filter(|connection| connection.host() == self.host);
-        let names = HostNames::collect(at_host.clone()).names;
-        at_host.partition(|connection| self.covers(*connection, Some(&names)))
+        let connections = observation.connections.iter();
+        let at_host = connections.clone().filter(|it| it.host() == self.host);
+        let names = HostNames::collect(at_host).names;
+        connections
+            .filter(|it| self.covered_hosts().any(|host| it.host() == *host))
+            .partition(|connection| self.covers(*connection, Some(&names)))
     }
 
     /// Returns the drain after an observation, or `None` if it has ended.
     pub fn advance(&self, observation: &Observation, now_ms: u64) -> Option<Self> {
         let (mut connections, others) = self.partition_connections(observation);
-        if self.phase == DrainPhase::Stopped && self.name.is_none() {
+        if self.phase == DrainPhase::Stopped && self.name.is_none() && self.port.is_none() {
             // Without a name, any process at the address counts as the restarted one.
-            connections.extend(others);
+            connections.extend(others.into_iter().filter(|it| it.host() == self.host));
         }
 
         let elapsed_ms = now_ms.saturating_sub(self.phase_started_ms);
@@ -214,9 +226,29 @@ impl Drain {
             ..self.clone()
         };
 
+        let is_silent = |socket: &String| {
+            let mut nodes = observation.nodes.iter();
+            nodes.any(|node| node.silent_sockets.contains(socket))
+        };
+        let is_gone = self.sockets.contains(SILENT_SOCKET)
+            && connections.is_empty()
+            && self
+                .silent_ms
+                .is_some_and(|ms| now_ms >= ms + STOPPED_RETENTION_MS);
+
         match self.phase {
+            DrainPhase::Draining if self.sockets.iter().any(is_silent) => {
+                let sockets = self.sockets.iter().filter(|it| !is_silent(it)).cloned();
+                Some(Self {
+                    sockets: sockets.chain([SILENT_SOCKET.to_owned()]).collect(),
+                    silent_ms: Some(now_ms),
+                    ..self.clone()
+                })
+            }
+            DrainPhase::Draining if is_gone && !self.is_held => None,
             DrainPhase::Draining if self.has_stopped(&connections, observation) => Some(Self {
                 hidden_ms: self.hidden_ms.or(Some(now_ms)),
+                silent_ms: None,
                 ..enter(DrainPhase::Stopped)
             }),
             DrainPhase::Draining => {
@@ -229,10 +261,20 @@ impl Drain {
                     ..self.clone()
                 })
             }
+            DrainPhase::Stopped if self.is_held && self.has_returned(&connections) => Some(Self {
+                sockets: self
+                    .open_sockets(&connections)
+                    .into_iter()
+                    .take(SOCKETS_MAX)
+                    .collect(),
+                ..enter(DrainPhase::Draining)
+            }),
             DrainPhase::Stopped if self.has_returned(&connections) => {
                 (self.warm_up_ms > 0).then(|| enter(DrainPhase::WarmingUp))
             }
-            DrainPhase::Stopped => (elapsed_ms < STOPPED_RETENTION_MS).then(|| self.clone()),
+            DrainPhase::Stopped => {
+                (self.is_held || elapsed_ms < STOPPED_RETENTION_MS).then(|| self.clone())
+            }
             DrainPhase::WarmingUp => (elapsed_ms < self.warm_up_ms).then(|| self.clone()),
         }
     }
@@ -338,6 +380,7 @@ impl Drain {
             _ => self.all_waits(&connections, observation, now_ms),
         };
 
+        let gaps = self.find_gaps(observation, &connections, &others);
         DrainStatus {
             instance: self.id(),
             state: match self.phase {
@@ -348,7 +391,11 @@ impl Drain {
             },
             started_ms: self.started_ms,
             waiting,
-            warnings: self.describe_gaps(&connections, &others),
+            is_incomplete: !gaps.undrained.is_empty()
+                && !self.is_forced
+                && self.phase == DrainPhase::Draining,
+            warnings: gaps.undrained.into_iter().chain(gaps.remarks).collect(),
+            is_held: self.is_held,
         }
     }
 
@@ -377,35 +424,6 @@ impl Drain {
             });
         }
         waits
-    }
-
-    /// Describes the work that may belong to the instance, but that the drain cannot attribute.
-    fn describe_gaps(
-        &self,
-        covered: &[&InstanceConnection],
-        others: &[&InstanceConnection],
-    ) -> Vec<String> {
-        let at_host = covered.iter().chain(others).copied();
-        let names = HostNames::collect(at_host);
-        let mut warnings = BTreeSet::new();
-
-        for connection in others.iter().filter(|it| names.name_of(**it).is_none()) {
-            if wait_kind(connection.kind).is_some() {
-                let kind = connection.kind.as_str();
-                let name = &connection.name;
-                warnings.insert(format!(
-                    "the {kind} {name} at this address has no label, so it is not drained"
-                ));
-            }
-        }
-
-        let peers = covered.iter().filter_map(|it| it.peer.as_ref());
-        for peer in peers.filter(|peer| **peer != self.host) {
-            warnings.insert(format!(
-                "the instance connects from {peer}, so the drain does not see its transactions"
-            ));
-        }
-        Vec::from_iter(warnings)
     }
 }
 

@@ -1,0 +1,322 @@
+//! The routes that start and undo drains.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use diwan_core_auth::{ItemKind, Items, Principal, Role};
+use diwan_core_clock::unix_ms;
+use diwan_core_rollout::{
+    Drain, DrainPhase, InstanceName, Observation, Routing, RuleError, Rules, registered_elsewhere,
+};
+use diwan_wire_admin::instances::{
+    AppInstance, ConnectionKind, DrainQuery, DrainState, DrainStatus, InstanceConnection,
+};
+use diwan_wire_admin::server::{ApiRequest, Reply};
+use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason};
+use tokio::time::{Instant, sleep};
+
+use super::instances::{
+    ambiguous_name_error, describe_instances, find_host, observe_host, select_instance,
+};
+use super::observation::{ClusterReport, observe_cluster};
+use super::{
+    ATTEMPTS_MAX, change_rules, committed_routing, contention_error, rule_error, store_rules,
+};
+use crate::admin::Admin;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum wait, cache time and warm-up.
+const DURATION_MS_MAX: u64 = 3_600_000;
+/// Maximum time for which a new drain waits until all nodes have applied the earlier ones.
+const LAG_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn drain_instance(admin: Admin, call: ApiRequest) -> Reply<DrainStatus> {
+    let options = call.query::<DrainQuery>()?;
+    if options
+        .wait_ms
+        .max(options.cache_ms)
+        .max(options.warm_up_ms)
+        > Some(DURATION_MS_MAX)
+    {
+        return Err(ApiError::invalid(
+            "the wait, the cache time and the warm-up can be at most 1 h",
+        ));
+    }
+    let deadline = options
+        .wait_ms
+        .map(|ms| Instant::now() + Duration::from_millis(ms));
+
+    let name = InstanceName::parse(call.path_parameter("id"));
+    let (drain, observation) = start_drain(&admin, call.extension()?, &name, &options).await?;
+    tracing::info!(instance = drain.id(), "draining an instance");
+
+    match deadline {
+        Some(deadline) => wait_until_drained(&admin, &drain, deadline).await.map(Json),
+        None => Ok(Json(drain.status(&observation, unix_ms()))),
+    }
+}
+
+async fn start_drain(
+    admin: &Admin,
+    caller: &Principal,
+    name: &InstanceName,
+    options: &DrainQuery,
+) -> Result<(Drain, Observation), ApiError> {
+    let (name, hosts) = locate_process(admin, name).await?;
+
+    for _ in 0..ATTEMPTS_MAX {
+        let (routing, report) = observe_with_current_rules(admin, &hosts).await?;
+        let drain = plan_drain(caller, (&routing, &report.observation), &name, options)?;
+        if let Some(node) = report.older_node.filter(|_| drain.needs_upgrade()) {
+            let message = format!("this drain needs a newer release on the node {node}");
+            return Err(ApiError::new(ErrorCode::NotUpgraded, message));
+        }
+
+        let mut rules = Rules::clone(routing.rules());
+        if !rules.drains.contains(&drain) {
+            rules.add_drain(drain.clone()).map_err(rule_error)?;
+        }
+        if store_rules(admin, &routing, &rules).await? {
+            return Ok((drain, report.observation));
+        }
+    }
+    Err(contention_error())
+}
+
+/// Returns the name under which a process has registered, and all of its addresses.
+async fn locate_process(
+    admin: &Admin,
+    name: &InstanceName,
+) -> Result<(InstanceName, BTreeSet<String>), ApiError> {
+    let routing = admin.routing.current();
+    let host = find_host(admin, &routing, name).await?;
+    let observation = observe_host(admin, &routing, &host).await.observation;
+
+    let at_host = observation.connections.iter().filter(|it| it.host == host);
+    let mut hosts = BTreeSet::from_iter(at_host.filter_map(|it| it.source.clone()));
+    let registered = registered_elsewhere(&host, &observation).filter(|_| name.port().is_none());
+    hosts.extend(registered.map(str::to_owned));
+    hosts.insert(host);
+    Ok((
+        registered.map_or_else(|| name.clone(), InstanceName::parse),
+        hosts,
+    ))
+}
+
+/// Returns the drain to store, which may exist already.
+fn plan_drain(
+    caller: &Principal,
+    (routing, observation): (&Routing, &Observation),
+    name: &InstanceName,
+    options: &DrainQuery,
+) -> Result<Drain, ApiError> {
+    let instances = describe_instances(routing, observation);
+    let mut instance = select_instance(name, &instances)?;
+    let shared_port = name.port().filter(|_| instance.ambiguity.is_some());
+    if shared_port.is_some() {
+        instance.connections.retain(|it| it.port == shared_port);
+        instance.id = name.to_string();
+        instance.ambiguity = None;
+    }
+    let namespaces = authorize_drain(caller, &instance.connections, options.hold)?;
+
+    // Repeating the request must not restart the wait for the callers' caches.
+    let mut drains = routing.rules().drains.iter();
+    if let Some(existing) = drains.find(|it| it.id() == instance.id)
+        && let Some(advanced) = existing.advance(observation, unix_ms())
+        && advanced.phase != DrainPhase::WarmingUp
+    {
+        let mut drain = existing.clone();
+        drain.is_held |= options.hold;
+        drain.is_forced |= options.force;
+        // An operator's drain also covers what an application's own drain has left out.
+        drain.widen_to_namespaces(namespaces);
+        return Ok(drain);
+    }
+
+    check_may_drain(&instance, options)?;
+    let running = instances
+        .iter()
+        .filter(|it| it.host == instance.host && !it.connections.is_empty());
+    let mut drain = Drain::start(&instance, running.count() == 1, options, unix_ms());
+    drain.namespaces = namespaces;
+    match shared_port {
+        Some(port) => drain.limit_to_port(port),
+        None if caller.require(Role::Operator).is_ok() => drain.join_source(observation),
+        None => {}
+    }
+    Ok(drain)
+}
+
+/// Checks that a caller without the role `operator` may register all that an instance has
+/// registered. A held drain takes the right to write, as disabling an instance does.
+///
+/// Anyone can register any address. So unless the registrations come from their own address, the
+/// drain is limited to their namespaces, which are returned.
+fn authorize_drain(
+    caller: &Principal,
+    connections: &[InstanceConnection],
+    is_held: bool,
+) -> Result<BTreeSet<String>, ApiError> {
+    let Err(denied) = caller.require(Role::Operator) else {
+        return Ok(BTreeSet::new());
+    };
+
+    let mut namespaces = BTreeSet::new();
+    let mut is_at_own_address = true;
+    for registration in connections
+        .iter()
+        .filter(|it| it.kind == ConnectionKind::Registration)
+    {
+        let namespace = registration.labels.get("namespace").map_or("", |it| it);
+        let service = Items {
+            namespace: if namespace == "public" { "" } else { namespace },
+            group: registration.group.as_deref().unwrap_or("*"),
+            kind: ItemKind::Service,
+            name: &registration.name,
+        };
+        if is_held {
+            caller.write(service)?;
+        } else {
+            caller.register(service)?;
+        }
+        namespaces.insert(namespace.to_owned());
+        is_at_own_address &= registration.peer.as_ref() == Some(&registration.host);
+    }
+
+    match (namespaces.is_empty(), is_at_own_address) {
+        (true, _) => Err(denied.into()),
+        (false, true) => Ok(BTreeSet::new()),
+        (false, false) => Ok(namespaces),
+    }
+}
+
+/// Observes addresses once all nodes follow the stored rules. Two concurrent drains could
+/// otherwise each count on the other's instance.
+async fn observe_with_current_rules(
+    admin: &Admin,
+    hosts: &BTreeSet<String>,
+) -> Result<(Arc<Routing>, ClusterReport), ApiError> {
+    let routing = committed_routing(admin).await?;
+    let deadline = Instant::now() + LAG_TIMEOUT;
+
+    loop {
+        let report = observe_cluster(admin, &routing, Some(hosts.clone())).await;
+        let Some(node) = report.lagging_node() else {
+            return Ok((routing, report));
+        };
+
+        if Instant::now() >= deadline {
+            report.require_support()?;
+            return Err(ApiError::unavailable(format!(
+                "nothing was changed, because the registry of the node {node} is off or lagging"
+            )));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn check_may_drain(instance: &AppInstance, options: &DrainQuery) -> Result<(), ApiError> {
+    if let Some(evidence) = instance.ambiguity.clone() {
+        let host = instance.host.clone();
+        return Err(rule_error(RuleError::Ambiguous { host, evidence }));
+    }
+    if instance.connections.is_empty() {
+        return Err(ApiError::missing("instance", &instance.id));
+    }
+
+    let last = instance.connections.iter().filter(|it| it.is_last);
+    let names = Vec::from_iter(BTreeSet::from_iter(last.map(|it| &*it.name))).join(", ");
+    if names.is_empty() || options.force {
+        return Ok(());
+    }
+
+    let message = format!("{} is the last instance of {names}", instance.id);
+    let error = ApiError::new(ErrorCode::Conflict, message);
+    Err(error.with_reason(Reason::LastInstance, &[("names", &names)]))
+}
+
+async fn wait_until_drained(
+    admin: &Admin,
+    started: &Drain,
+    deadline: Instant,
+) -> Result<DrainStatus, ApiError> {
+    let id = started.id();
+    loop {
+        let routing = committed_routing(admin)
+            .await
+            .unwrap_or_else(|_| admin.routing.current());
+        let report = observe_host(admin, &routing, &started.host).await;
+        let drain = routing.rules().drains.iter().find(|drain| drain.id() == id);
+        let status = drain.map(|drain| drain.status(&report.observation, unix_ms()));
+
+        let message = match status {
+            Some(status) if status.state == DrainState::Drained && status.is_incomplete => {
+                status.describe_incompleteness()
+            }
+            Some(status) if matches!(status.state, DrainState::Drained | DrainState::Stopped) => {
+                return Ok(status);
+            }
+            Some(status) if status.state == DrainState::Draining => {
+                if Instant::now() < deadline {
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                }
+                format!(
+                    "{id} is still draining, and waits for {}",
+                    status.describe_waiting()
+                )
+            }
+            _ => format!(
+                "{id} receives work again, because it has restarted or the drain was undone"
+            ),
+        };
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+}
+
+pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+    let text = call.path_parameter("id");
+    let routing = committed_routing(&admin).await?;
+    let name = InstanceName::parse(text);
+    let drains = routing.rules().drains.iter();
+    let mut matches = Vec::from_iter(drains.clone().filter(|drain| drain.id() == text));
+    if matches.is_empty() {
+        matches.extend(drains.filter(|drain| drain.is_named(&name)));
+    }
+
+    let drain = match matches[..] {
+        [] => return Err(ApiError::missing("drain", text)),
+        [drain] => drain,
+        _ => {
+            return Err(ambiguous_name_error(
+                &name,
+                matches.iter().map(|it| it.id()),
+            ));
+        }
+    };
+    let caller: &Principal = call.extension()?;
+    if let Err(denied) = caller.require(Role::Operator) {
+        let observation = observe_host(&admin, &routing, &drain.host)
+            .await
+            .observation;
+        let limit = authorize_drain(
+            caller,
+            &drain.covered_connections(&observation),
+            drain.is_held,
+        )?;
+        if !limit.is_empty() && limit != drain.namespaces {
+            return Err(denied.into());
+        }
+    }
+
+    let id = drain.id();
+    change_rules(&admin, &|rules| {
+        rules.drains.retain(|drain| drain.id() != id);
+        Ok(())
+    })
+    .await?;
+    Ok(Json(Empty {}))
+}
