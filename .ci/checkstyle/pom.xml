@@ -20,6 +20,7 @@
           <sourceDirectories>
             <directory>${project.basedir}/../../clients/java/src</directory>
             <directory>${project.basedir}/../../interop/junit/src</directory>
+            <directory>${project.basedir}/../../interop/lanes/application/src</directory>
             <directory>${project.basedir}/../../interop/nacos3/clients/src</directory>
             <directory>${project.basedir}/../../interop/nacos3/server/src</directory>
             <directory>${project.basedir}/../../examples/spring-shop/order/src</directory>

@@ -49,14 +49,14 @@ test("task 9: drain one port of a host, and bring an instance and a host online"
   await submit(await openDialog(row(page, addresses[0]), "Undo drain"));
   await shows(row(page, addresses[0]), "Healthy");
 
-  await node.shell(`diwan registry edit payments ${addresses[0]} --enabled false`);
+  await node.shell(`diwan registry edit payments ${addresses[0]} --enabled false --admin ${node.host}:8790`);
   const online = await openDialog(row(page, addresses[0]), "Bring online");
   await node.shell(await online.locator("code").innerText());
   await online.getByRole("button", { name: "Cancel" }).click();
   await shows(row(page, addresses[0]), "Healthy");
   assert.equal((await discover("payments")).length, 2);
 
-  await node.shell(`diwan registry offline ${node.host}`);
+  await node.shell(`diwan registry offline ${node.host} --admin ${node.host}:8790`);
   await open(page, "/services");
   await until("the host to be hidden", async () => (await discover("payments")).length === 0);
   await submit(await openDialog(row(page, node.host), "Bring online"));

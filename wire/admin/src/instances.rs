@@ -149,7 +149,7 @@ pub struct DrainStatus {
     pub started_ms: u64,
     /// The reasons why the state is still `draining`.
     pub waiting: Vec<DrainWait>,
-    /// What the drain does not cover or cannot know.
+    /// The connections that the drain does not cover, and the limits of its knowledge.
     pub warnings: Vec<String>,
     /// Whether the process may receive work over a connection that the warnings name.
     pub is_incomplete: bool,

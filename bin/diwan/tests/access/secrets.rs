@@ -131,8 +131,8 @@ async fn no_route_shows_a_value_or_its_digest_to_another_account() {
             continue;
         };
 
-        let path = path.replace("{namespace}/{group}/{data_id}", "prod/default/order.yaml");
         let path = path
+            .replace("{namespace}/{group}/{data_id}", "prod/default/order.yaml")
             .replace("{namespace}", "prod")
             .replace("{number}", "1")
             .replace(['{', '}'], "");
@@ -236,7 +236,7 @@ async fn a_change_that_clients_could_not_use_is_rejected() {
             "would not be read unchanged",
         ),
         (SECRET, json!({ "configs": ["other"] }), "still uses"),
-        (SECRET, json!({ "users": ["nobody"] }), "does not exist"),
+        (SECRET, json!({ "users": ["unknown"] }), "does not exist"),
         ("DELETE /config/v1/secrets/prod/db", json!({}), "still uses"),
         (
             "DELETE /config/v1/namespaces/prod/secrets",

@@ -173,8 +173,8 @@ impl Drain {
 
     /// Returns whether `name` can mean the drained instance.
     pub fn is_named(&self, name: &InstanceName) -> bool {
-        let mut hosts = self.covered_hosts();
-        hosts.any(|host| name.matches_process(host, self.name.as_ref()))
+        let mut hosts = self.observed_hosts();
+        hosts.any(|host| name.matches_process(&host, self.name.as_ref()))
             && name.port().is_none_or(|port| self.ports.contains(&port))
     }
 

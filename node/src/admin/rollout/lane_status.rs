@@ -1,5 +1,7 @@
 //! The status of a lane: its members, its traffic, and what keeps it from working.
 
+use std::collections::BTreeSet;
+
 use axum::Json;
 use diwan_core_promql::Query;
 use diwan_core_rollout::{BASE_LANE, Routing, join_instances};
@@ -34,6 +36,7 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
     let mut members = join_instances(report.observation.connections);
     let services = routing.services_without_base(name, &members).into_iter();
     warnings.extend(services.map(|service| format!("the base has no instance of {service}")));
+    warnings.extend(describe_unknown_subscribers(&routing, name, &members));
     members.retain(|instance| is_member(&routing, instance, name));
     warnings.extend(
         members
@@ -106,6 +109,27 @@ async fn find_expression_without_data(
         }
     }
     Ok(None)
+}
+
+/// SOFARegistry's subscribers report no address, so behind NAT they cannot be told apart.
+fn describe_unknown_subscribers(
+    routing: &Routing,
+    lane: &str,
+    instances: &[AppInstance],
+) -> Option<String> {
+    let (members, others): (Vec<_>, Vec<_>) = instances
+        .iter()
+        .partition(|it| is_member(routing, it, lane));
+    let connections = members.iter().flat_map(|it| &it.connections);
+    let peers = BTreeSet::from_iter(connections.filter_map(|it| it.peer.as_ref()));
+
+    let mut connections = others.iter().flat_map(|it| &it.connections);
+    let subscriber =
+        connections.find(|it| it.kind == ConnectionKind::Discovery && peers.contains(&it.host))?;
+    Some(format!(
+        "members connect from {}, where subscribers such as SOFARPC's have no address of their own and call the base",
+        subscriber.host
+    ))
 }
 
 /// An application reads its configuration before it registers, and over another connection.

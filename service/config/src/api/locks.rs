@@ -115,8 +115,8 @@ impl Configuration {
         };
         let change = match &*request.lock_operation_enum {
             "ACQUIRE" => {
-                let lease_ms = lock.expired_time.and_then(|ms| u64::try_from(ms).ok());
-                let lease_ms = lease_ms.unwrap_or(LEASE_MS_DEFAULT).min(LEASE_MS_MAX);
+                let requested_ms = lock.expired_time.and_then(|ms| u64::try_from(ms).ok());
+                let lease_ms = requested_ms.unwrap_or(LEASE_MS_DEFAULT).min(LEASE_MS_MAX);
                 LockChange::Acquire { holder, lease_ms }
             }
             "RELEASE" => LockChange::Release {

@@ -28,7 +28,7 @@ const KEY_FILE_INTERVAL: Duration = Duration::from_secs(2);
 const CACHE_BYTES_MAX: usize = 32 << 20;
 /// The memory of a cache entry apart from its content.
 const CACHE_ENTRY_BYTES: usize = 128;
-/// Stands in lists for the MD5 of a content with earlier values of its secrets.
+/// Lists show this instead of an MD5 that is not that of a known content.
 const OUTDATED_MD5: &str = "outdated";
 /// A shorter value, such as `root`, also occurs in contents that do not disclose it.
 const SEARCHED_VALUE_BYTES_MIN: usize = 8;

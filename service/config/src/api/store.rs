@@ -235,7 +235,7 @@ impl Configuration {
         Ok(CheckedCommand(command))
     }
 
-    /// What an application writes about itself may name its database, and must never be rejected.
+    /// An application's description of itself is exempt, because it may name the database.
     fn check_disclosures(&self, caller: &Principal, command: &Command) -> Result<(), SecretError> {
         for change in command.innermost().changes() {
             if let Command::Publish(publish) = change.innermost()

@@ -250,8 +250,10 @@ impl RunCommand for Config {
         // Posts `action` for a configuration, and reports the change with `verb`.
         let run_action = |name: &Name, action, body: ReleaseAction, verb: &str| {
             let name = name.qualified_name()?;
-            let request = api.post(&action_path(&name, action)).json(&body);
-            let request = request.query(propose);
+            let request = api
+                .post(&action_path(&name, action))
+                .json(&body)
+                .query(propose);
             request.print(|change| describe_change(api, propose, verb, &name, change))
         };
         let gray_action = |gray: &Gray| ReleaseAction {

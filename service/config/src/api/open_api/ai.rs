@@ -168,10 +168,8 @@ async fn list_agent_versions(call: OpenApiCall) -> Reply {
 async fn read_agent(call: OpenApiCall) -> Reply {
     let catalog = call.catalog(AiServiceKind::Agent, Right::Read)?;
     let name = call.required_parameter("agentName")?;
-    let (version, kind) = (
-        call.parameter("version"),
-        call.parameter("registrationType"),
-    );
+    let version = call.parameter("version");
+    let kind = call.parameter("registrationType");
     let read = |catalog| async move { Catalog::read_agent(&catalog, name, version, kind).await };
     let card = catalog.read_as_client_or_editor(AiServiceKind::Agent, read);
     Ok(call.version.respond(card.await?))
