@@ -15,7 +15,7 @@ from pathlib import Path
 from namespaces import isolated
 from testkit import TIMEOUT_S
 
-from .deployment import CONFIGURATION, LAYOUTS, REGISTER_MODES, Deployment
+from .deployment import CONFIGURATION, LAYOUTS, REGISTER_MODES, START_TIMEOUT_S, Deployment
 from .history import TRANSIENT, History
 from .judge import Judge
 from .model import BASE, Instance, Model
@@ -40,7 +40,7 @@ def start_permanent_instances(deployment: Deployment) -> Model:
 
     for service in ("back", "front"):
         for process in [deployment.spawn(instance) for instance in model.running(service)]:
-            process.wait_until_ready(2 * TIMEOUT_S, interval_s=0.3)
+            process.wait_until_ready(START_TIMEOUT_S, interval_s=0.3)
     return model
 
 

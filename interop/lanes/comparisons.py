@@ -9,6 +9,8 @@ from .deployment import Deployment
 from .model import BASE, FAILED, HTTP_PORT, PROTOCOLS, PROVIDER_PORTS, Instance, Lane, Model, Route
 from .traffic import Traffic
 
+FAILED_CALL = "a call fails"
+
 
 @dataclass(frozen=True)
 class Disagreement:
@@ -39,7 +41,7 @@ def compare_calls(observation: Observation) -> Iterator[Disagreement]:
 
         if last.chain not in expected:
             is_drained = last.chain[-1] != FAILED and model.is_drained(model.instances[last.chain[-1]])
-            kind = "a call fails" if last.error else "a drained instance is called" if is_drained else "a call reaches the wrong instance"
+            kind = FAILED_CALL if last.error else "a drained instance is called" if is_drained else "a call reaches the wrong instance"
             yield Disagreement(kind, str(route), f"{'>'.join(last.chain)} {(last.error or '')[:160]}; {outcomes}")
         elif missing := expected - {call.chain for call in calls}:
             yield Disagreement("an instance gets no calls", str(route), f"none of {len(calls)} calls took {'>'.join(min(missing))}; {outcomes}")

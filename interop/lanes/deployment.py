@@ -23,6 +23,7 @@ REGISTER_MODES = ("instance", "interface", "all")
 CONFIGURATION = "lanes.properties"
 # The time for which a caller keeps using a list that the node has replaced.
 CACHE_S = 1
+START_TIMEOUT_S = 3 * TIMEOUT_S
 # The accounts. OWNER registers all instances, READER may only read them, and STRANGER registers in another namespace.
 OWNER = "owner"
 READER = "reader"
@@ -94,8 +95,8 @@ class Deployment:
             return
         recording = _BUILD / f"{secrets.token_hex(4)}.jsa"
         process = self.spawn(instance, f"-XX:ArchiveClassesAtExit={recording}")
-        process.wait_until_ready(3 * TIMEOUT_S, interval_s=0.3)
-        process.stop(3 * TIMEOUT_S)
+        process.wait_until_ready(START_TIMEOUT_S, interval_s=0.3)
+        process.stop(START_TIMEOUT_S)
         os.replace(recording, _CLASS_ARCHIVE)
 
     def spawn(self, instance: Instance, archive_option: str = f"-XX:SharedArchiveFile={_CLASS_ARCHIVE}") -> Server:

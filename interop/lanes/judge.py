@@ -71,7 +71,7 @@ class Judge:
         is_done = threading.Event()
 
         def watch() -> None:
-            while not is_done.wait(0.1):
+            while not is_done.wait(_POLL_INTERVAL_S):
                 self._record(self._callers.call_once(self._model))
 
         with ThreadPoolExecutor(1) as thread:

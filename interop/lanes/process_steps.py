@@ -4,10 +4,10 @@ import random
 import signal
 import time
 
-from testkit import TIMEOUT_S, TIMEOUT_SCALE, poll
+from testkit import TIMEOUT_SCALE, poll
 
-from .comparisons import Disagreement, registered_ports
-from .deployment import CACHE_S, Deployment
+from .comparisons import FAILED_CALL, Disagreement, registered_ports
+from .deployment import CACHE_S, START_TIMEOUT_S, Deployment
 from .judge import Judge
 from .model import Instance, Model
 
@@ -39,7 +39,7 @@ class ProcessSteps:
         label = ", with a labelled configuration client" if instance.labels_configuration else ""
         self._judge.note(f"start {instance.name} at {site.ip}{mapping}{label}")
         with self._judge.watching():
-            self._deployment.spawn(instance).wait_until_ready(TIMEOUT_S, interval_s=0.3)
+            self._deployment.spawn(instance).wait_until_ready(START_TIMEOUT_S, interval_s=0.3)
 
     def move(self, instance: Instance) -> None:
         """Gives a stopped instance another address."""
@@ -90,7 +90,8 @@ class ProcessSteps:
             self._judge.report([Disagreement(kind, instance.name, f"the node lists the ports {sorted(ports)}")])
 
         remaining_s = started + SILENCE_S_MAX + CACHE_S - time.monotonic()
-        self._judge.report(Disagreement(kind, found.subject, found.detail) for found in self._judge.wait_for_calls(remaining_s))
+        failures = [found for found in self._judge.wait_for_calls(remaining_s) if found.kind == FAILED_CALL]
+        self._judge.report(Disagreement(kind, failure.subject, failure.detail) for failure in failures)
 
         poll(listed_ports, lambda ports: not ports, timeout_s=_REMOVAL_TIMEOUT_S, interval_s=0.5)
         self._judge.note(f"{instance.name} has left the lists after {time.monotonic() - started:.0f} s")

@@ -26,11 +26,15 @@ class _Request:
 class Traffic:
     def __init__(self) -> None:
         self._requests: list[_Request] = []
+        # A proxy may discard its figures while no lane is active.
+        self._counted_since = 0.0
 
     def record(self, call: Call, models: Sequence[Model]) -> None:
         """Records a request that the proxy has handled under the rules of one of `models`."""
         if call.route.caller != "proxy":
             return
+        if not all(any(lane.state == "active" for lane in model.lanes.values()) for model in models):
+            self._counted_since = max(self._counted_since, call.finished)
 
         if not call.hops:
             lanes = [BASE, call.route.lane or BASE]
@@ -45,21 +49,18 @@ class Traffic:
 
         alternatives = [_figures(call, model) for model in models]
         possible = set.union(*alternatives)
-        certain = set.intersection(*alternatives)
-        if call.mark:
-            # The guide leaves open whether the base's figures include fallbacks.
-            possible |= {(BASE, "requests"), (BASE, "errors")} if (call.mark, "fallbacks") in possible else set()
-        elif not all(any(lane.state == "active" for lane in model.lanes.values()) for model in models):
-            # A proxy need not count while there is no lane to compare with.
-            certain = set()
-        self._requests.append(_Request(call.finished, certain, possible))
+        # The guide leaves open whether the base's figures include fallbacks.
+        if (call.mark, "fallbacks") in possible:
+            possible |= {(BASE, "requests"), (BASE, "errors")}
+        self._requests.append(_Request(call.finished, set.intersection(*alternatives), possible))
 
     def bounds(self, figure: Figure) -> tuple[int, int]:
         now = time.monotonic()
         self._requests = [request for request in self._requests if now - request.finished < _AGE_S_MAX]
 
         youngest_s, oldest_s = _CERTAIN_AGES_S
-        least = sum(figure in request.certain for request in self._requests if youngest_s < now - request.finished < oldest_s)
+        since = max(now - oldest_s, self._counted_since)
+        least = sum(figure in request.certain for request in self._requests if since < request.finished < now - youngest_s)
         return least, sum(figure in request.possible for request in self._requests)
 
 
