@@ -34,10 +34,11 @@ class DrainSteps:
 
         options = ["--hold"] * is_held + [f"--warm-up={warm_up_ms}ms"] * bool(warm_up_ms)
         self._judge.note(f"drain {instance.name} as {target} {' '.join(options)}{' through the hook' * is_hook}")
-        if self._model.pool("back", BASE) == {instance.name}:
-            self._expect_confirmation(instance)
+        pool = self._model.pool_of(instance)
+        is_forced = pool is not None and self._model.pool("back", pool) == {instance.name}
         # Whether a lane's last member needs a confirmation is left open.
-        is_forced = self._model.pool_of(instance) != BASE or self._model.pool("back", BASE) == {instance.name}
+        if is_forced and pool == BASE:
+            self._expect_confirmation(instance)
         options += ["--force"] * is_forced
 
         if is_hook:

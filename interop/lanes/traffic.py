@@ -39,10 +39,8 @@ class Traffic:
         if not call.hops:
             lanes = [BASE, call.route.lane or BASE]
             possible = {(lane, figure) for lane in lanes for figure in ("requests", "errors")}
-            # A strict lane's request fails at the proxy, so it reaches neither a member nor the base.
-            if all(_is_rejected(call, model) for model in models):
-                possible = {(call.route.lane or BASE, "errors")}
-            elif call.route.lane:
+            # A strict lane's request fails at the proxy, so it is no fallback.
+            if call.route.lane and not all(_is_rejected(call, model) for model in models):
                 possible.add((call.route.lane, "fallbacks"))
             self._requests.append(_Request(call.finished, set(), possible))
             return
