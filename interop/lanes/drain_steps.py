@@ -31,6 +31,9 @@ class DrainSteps:
         if is_held and not self._supports_hold:
             self._judge.note("skipped: this binary has no --hold")
             is_held = False
+        if is_held:
+            # Only a restart begins a warm-up, and a held drain outlasts it.
+            warm_up_ms = None
 
         options = ["--hold"] * is_held + [f"--warm-up={warm_up_ms}ms"] * bool(warm_up_ms)
         self._judge.note(f"drain {instance.name} as {target} {' '.join(options)}{' through the hook' * is_hook}")
