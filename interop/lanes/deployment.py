@@ -25,13 +25,13 @@ CONFIGURATION = "lanes.properties"
 CACHE_S = 1
 START_TIMEOUT_S = 3 * TIMEOUT_S
 # The accounts. OWNER registers all instances, READER may only read them, and STRANGER registers in another namespace.
+OPERATOR = "operator"
 OWNER = "owner"
 READER = "reader"
 STRANGER = "stranger"
 
 _NODE_IP = "10.9.0.1"
 _CONSOLE_PORT = 8443
-_PROXY_USER = "proxy"
 _BUILD = Path(__file__).resolve().parent / "application/target"
 _CLASS_ARCHIVE = _BUILD / "classes.jsa"
 _JAVA_OPTIONS = ["-Xmx200m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]
@@ -172,7 +172,7 @@ class Deployment:
             self._running.enter_context(self._node)
 
     def _create_accounts(self) -> None:
-        self.diwan("user", "put", _PROXY_USER, "--role", "operator", stdin=self._password)
+        self.diwan("user", "put", OPERATOR, "--role", "operator", stdin=self._password)
         for user, grant in {OWNER: ["public", "--register"], READER: ["public"], STRANGER: ["other", "--register"]}.items():
             self.diwan("user", "put", user, "--role", "none", stdin=self._password)
             self.diwan("user", "grant", user, "--namespace", *grant)
@@ -204,7 +204,7 @@ class Deployment:
         password_file = self._directory / "password"
         password_file.touch(0o600)
         password_file.write_text(self._password)
-        login = ["--user", _PROXY_USER, "--password-file", password_file]
+        login = ["--user", OPERATOR, "--password-file", password_file]
         command = self._hosts[site].command([self._binary, "mesh", "--node", f"{self._entry_ip}:8848", "--group", "entry", *login])
         self._running.enter_context(Server("proxy", command, log_path=self._directory / "proxy.log", cwd=self._directory))
         return address

@@ -3,7 +3,7 @@
 import random
 
 from .comparisons import Disagreement
-from .deployment import CACHE_S, OWNER, READER, STRANGER, Deployment
+from .deployment import CACHE_S, OPERATOR, OWNER, READER, STRANGER, Deployment
 from .judge import Judge
 from .model import BASE, PROVIDER_PORTS, Drain, Instance, Model, Site
 
@@ -44,17 +44,19 @@ class DrainSteps:
             self._expect_confirmation(instance)
         options += ["--force"] * is_forced
 
+        # The right to register does not cover a held drain.
+        user = OWNER if is_hook and not is_held else OPERATOR
         if is_hook:
             query = f"cache_ms={_CACHE_TIME_MS}" + "&force=true" * is_forced + "&hold=true" * is_held + f"&warm_up_ms={warm_up_ms}" * bool(warm_up_ms)
-            self._expect_rejected_accounts(instance, query)
+            self._expect_rejection([READER, STRANGER, *[OWNER] * is_held], instance, query)
         self._model.drains[site] = Drain(target, is_held)
         if is_hook:
-            status, output = self._deployment.call_hook(OWNER, target, f"{query}&wait_ms={_WAIT_MS}")
+            status, output = self._deployment.call_hook(user, target, f"{query}&wait_ms={_WAIT_MS}")
             is_success, output = status == 200, f"status {status}: {output}"
         else:
             is_success, output = self._run_drain(target, options)
 
-        if not self._judge_result(instance, target, is_success, output, "the instance's account" if is_hook else "an operator"):
+        if not self._judge_result(instance, target, is_success, output, user):
             self._deployment.run("drain", target, "--undo")
             self._model.drains[site].target = site.registered_ip
             self._run_drain(site.registered_ip, options)
@@ -75,7 +77,7 @@ class DrainSteps:
         result = self._deployment.run("drain", target, "--wait", f"--timeout={_WAIT_MS}ms", f"--cache-time={_CACHE_TIME_MS}ms", *options)
         return result.returncode == 0, result.stdout
 
-    def _judge_result(self, instance: Instance, target: str, is_success: bool, output: str, actor: str) -> bool:
+    def _judge_result(self, instance: Instance, target: str, is_success: bool, output: str, user: str) -> bool:
         """Returns whether the instance is drained."""
         site = instance.site
         if is_success:
@@ -89,7 +91,7 @@ class DrainSteps:
             self._judge.note(f"the node names the registered address: {' '.join(output.split())}")
         else:
             form = "port" if ":" in target else "registered address" if target == site.registered_ip else "source address"
-            self._judge.report([Disagreement(f"{actor} cannot drain by the {form}", target, output)])
+            self._judge.report([Disagreement(f"the {user} cannot drain by the {form}", target, output)])
         return False
 
     def _expect_confirmation(self, instance: Instance) -> None:
@@ -98,9 +100,9 @@ class DrainSteps:
             self._judge.report([Disagreement("the base's last instance is drained without a confirmation", target, "")])
             self._deployment.diwan("drain", target, "--undo")
 
-    def _expect_rejected_accounts(self, instance: Instance, query: str) -> None:
+    def _expect_rejection(self, users: list[str], instance: Instance, query: str) -> None:
         target = instance.site.registered_ip
-        for user in (READER, STRANGER):
+        for user in users:
             status, output = self._deployment.call_hook(user, target, query)
             if status not in (403, 404):
                 self._judge.report([Disagreement("an account without the right is not rejected", user, f"status {status}: {output}")])
