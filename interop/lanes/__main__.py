@@ -32,9 +32,9 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def start_permanent_instances(deployment: Deployment) -> Model:
+def start_permanent_instances(deployment: Deployment, layout: str) -> Model:
     instances = {name: Instance(name, sites[0], is_running=name not in TRANSIENT) for name, sites in deployment.sites.items()}
-    model = Model(instances, values={BASE: f"{BASE}/0"})
+    model = Model(instances, is_behind_nat=layout == "nat", values={BASE: f"{BASE}/0"})
     deployment.diwan("config", "put", CONFIGURATION, "-", stdin=f"lanes.value={model.values[BASE]}")
     deployment.archive_classes(instances["back-1"])
 
@@ -50,7 +50,7 @@ def run_group(arguments: argparse.Namespace) -> bool:
     has_passed = True
     with contextlib.ExitStack() as running:
         deployment = Deployment(running, arguments.diwan, arguments.logs, arguments.layout, arguments.register_mode)
-        model = start_permanent_instances(deployment)
+        model = start_permanent_instances(deployment, arguments.layout)
         judge = Judge(deployment, model)
         judge.wait_for_calls(TIMEOUT_S)
 

@@ -143,6 +143,9 @@ def _compare_warnings(observation: Observation, lane: Lane, warnings: list[str])
     if is_warned("configuration") and all(member.lane_at_start == lane.name and not member.site.is_mapped for member in members):
         yield Disagreement("a lane's status warns about a correct configuration", lane.name, f"the warnings are {warnings}")
 
+    if model.is_behind_nat and any(member.service == "front" for member in members) and not is_warned("SOFA"):
+        yield Disagreement("a member's SOFARPC calls go to the base without a warning", lane.name, f"the warnings are {warnings}")
+
     is_base_empty = bool(model.pool("back", lane.name)) and not _providers(observation.reached([Route("front-1", "spring")]))
     if is_warned("the base has no instance") != is_base_empty:
         yield Disagreement("a lane's status is wrong about the base's instances", lane.name, f"the warnings are {warnings}")

@@ -91,6 +91,7 @@ class Route:
 @dataclass
 class Model:
     instances: dict[str, Instance]
+    is_behind_nat: bool = False
     lanes: dict[str, Lane] = field(default_factory=dict)
     drains: dict[Site, Drain] = field(default_factory=dict)
     # The current value of the configuration for the base, and for each lane with a gray release.
@@ -140,6 +141,9 @@ class Model:
     def chains(self, route: Route) -> set[Chain]:
         """Returns the outcomes of a route. Each of them must occur, and no other."""
         lane = None if route.is_forged else self.lanes.get(route.lane or "")
+        # SOFARPC's subscribers report no address, so behind NAT they all belong to the base.
+        if route.target == "sofarpc" and self.is_behind_nat:
+            return {(route.caller, name) for name in self.pool("back", BASE) or {FAILED}}
         if route.caller != "proxy":
             return self._chains_from(route.caller, lane)
 
