@@ -12,7 +12,7 @@ PAGE = Path(__file__).parents[2] / "docs/reference/nacos-3-clients.md"
 INTRODUCTION = """\
 # Nacos 3's clients on Diwan
 
-`interop/check-nacos3` calls every public method of Nacos' Java client 3.2.1 and of its maintainer client, on Nacos 3.1.0
+`interop/check-nacos3` calls every public method of Nacos' Java client 3.2.1 and its maintainer client, on Nacos 3.1.0
 and on Diwan. Both servers require a login. The check compares the whole result of each call, the class and the code of
 each exception, and the events that listeners receive. It ignores times, generated IDs, the order of unordered lists and
 the text of error messages.

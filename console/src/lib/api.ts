@@ -528,7 +528,7 @@ export interface DrainStatus {
   started_ms: number;
   /** The reasons why the state is still `draining`. */
   waiting: DrainWait[];
-  /** What the drain does not cover or cannot know. */
+  /** The connections that the drain does not cover, and the limits of its knowledge. */
   warnings: string[];
   /** Whether the process may receive work over a connection that the warnings name. */
   is_incomplete: boolean;

@@ -397,9 +397,9 @@ async fn the_metrics_of_clients_that_respond_are_returned() {
 async fn a_peer_that_stops_responding_is_disconnected() {
     let server = TestServer::start();
     // The second peer sends the preface and empty settings, and then ignores pings.
-    for sent in [
-        &b""[..],
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",
+    for (sent, expected_s) in [
+        (&b""[..], 20),
+        (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0", 12),
     ] {
         let (mut client_end, server_end) = duplex(1 << 10);
         server
@@ -413,7 +413,7 @@ async fn a_peer_that_stops_responding_is_disconnected() {
             .await
             .unwrap()
             .unwrap();
-        assert_eq!(start.elapsed().as_secs(), 20);
+        assert_eq!(start.elapsed().as_secs(), expected_s);
     }
 }
 

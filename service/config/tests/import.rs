@@ -157,7 +157,7 @@ async fn a_cluster_with_an_older_node_imports_only_plain_values() {
 
 #[tokio::test(start_paused = true)]
 async fn an_import_neither_changes_nor_widens_existing_users() {
-    let cluster = Cluster::with_version(1, 5);
+    let cluster = Cluster::with_version(1, 6);
     let node = &cluster.nodes[0];
     let user =
         |name: &str, admin: bool| json!({ "name": name, "password_hash": HASH, "admin": admin });

@@ -44,6 +44,7 @@ fn accepted_callers(permission: &str, callers: &[&'static str]) -> BTreeSet<&'st
             );
         }
         "register" => return extend("write", &["registrant"]),
+        "register some" => return extend("register", &["other-grantee"]),
         "read jobs" | "read rules" | "read queue" => {
             return extend("viewer", &[writer, "read-grantee"]);
         }

@@ -29,7 +29,7 @@ fn permission_name(access: Access) -> String {
         Access::Read(kind) => with_kind("read", kind),
         Access::WriteSome(kind) => with_kind("write some", kind),
         Access::Write(kind) => with_kind("write", kind),
-        Access::Register => "register".to_owned(),
+        Access::Register => "register some".to_owned(),
         Access::Decide => "approve".to_owned(),
         Access::Viewer => "viewer".to_owned(),
         Access::Operator => "operator".to_owned(),
