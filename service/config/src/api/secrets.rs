@@ -43,14 +43,14 @@ pub enum SecretError {
          console show the placeholder"
     )]
     Denied {
-        key: Key,
+        key: Box<Key>,
         name: String,
         account: String,
     },
     #[error("config.secret_key_file of this node lacks the key {key_id} of the secret {name}")]
     MissingKey { name: String, key_id: String },
     #[error("{0}: {1}")]
-    Format(Key, SubstitutionError),
+    Format(Box<Key>, SubstitutionError),
     #[error("{0} exceeds {CONTENT_BYTES_MAX} bytes with the values of its secrets")]
     TooLarge(Key),
     #[error("the content has the value of the secret {0}: write ${{secret:{0}}} in its place")]
@@ -247,7 +247,7 @@ impl Configuration {
             return Err(SecretError::TooLarge(key.clone()));
         }
         check_substitution(kind, &key.data_id, template, &values)
-            .map_err(|error| SecretError::Format(key.clone(), error))?;
+            .map_err(|error| SecretError::Format(key.clone().into(), error))?;
         Ok(content)
     }
 
@@ -300,7 +300,7 @@ impl Configuration {
             let mut used = secrets.used_by(key, &release.content)?.into_iter();
             if let Some((name, _)) = used.find(|(_, secret)| !self.may_receive(recipient, secret)) {
                 return Err(SecretError::Denied {
-                    key: Key::clone(key),
+                    key: Key::clone(key).into(),
                     name: name.to_owned(),
                     account: recipient.describe(),
                 });

@@ -90,9 +90,9 @@ impl<'a> Catalog<'a> {
         };
 
         match right {
-            Right::Read => drop(self.caller.read(indexes)?),
-            Right::Register => drop(self.caller.register(indexes)?),
-            Right::Write => drop(self.caller.write(indexes)?),
+            Right::Read => _ = self.caller.read(indexes)?,
+            Right::Register => _ = self.caller.register(indexes)?,
+            Right::Write => _ = self.caller.write(indexes)?,
         }
         Ok(self)
     }

@@ -55,10 +55,9 @@ static UNCHECKED_CLUSTER: ClusterSettings = ClusterSettings {
 
 impl Default for ClusterSettings {
     fn default() -> Self {
-        Self {
-            checker: Checker::default(),
-            ..UNCHECKED_CLUSTER.clone()
-        }
+        let mut settings = UNCHECKED_CLUSTER.clone();
+        settings.checker = Checker::default();
+        settings
     }
 }
 
