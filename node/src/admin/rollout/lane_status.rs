@@ -111,7 +111,7 @@ async fn find_expression_without_data(
     Ok(None)
 }
 
-/// SOFARegistry's subscribers report no address, so behind NAT they cannot be told apart.
+/// SOFARegistry's subscribers report no address, so behind NAT the node cannot distinguish them.
 fn describe_unknown_subscribers(
     routing: &Routing,
     lane: &str,
