@@ -107,11 +107,10 @@ impl Query {
             match expr {
                 Expr::Paren(inner) => pending.push(&inner.expr),
                 Expr::Binary(binary) if binary.op.is_set_operator() => {
-                    pending.extend(
-                        [&*binary.rhs]
-                            .into_iter()
-                            .filter(|_| binary.op.id() != token::T_LUNLESS),
-                    );
+                    // The right side of `unless` is normally empty.
+                    if binary.op.id() != token::T_LUNLESS {
+                        pending.push(&binary.rhs);
+                    }
                     pending.push(&binary.lhs);
                 }
                 Expr::Binary(binary) if binary.op.is_comparison_operator() => {
