@@ -56,7 +56,7 @@ test("a lane is created, edited, aborted and deleted", async (page) => {
   await confirmAfter(dialog, "No other instance can take over cart.");
   await shows(page, id);
   await shows(page, "the base has no instance of cart");
-  await shows(page, "Gateway traffic in the last minute");
+  await shows(page, "Calls in the last minute");
 
   // The form merges a concurrent change, and its command has the same effect as the form.
   const stored = async () => (await node.get("/lanes/blue")).record.lane;
@@ -78,6 +78,24 @@ test("a lane is created, edited, aborted and deleted", async (page) => {
   await shows(page.getByRole("main"), /^Aborted$/);
   await confirmAfter(await openDialog(page, "Delete"), "has running members (1)");
   await shows(page, "There are no lanes");
+});
+
+inBothLanguages(test)("a lane's page charts its errors beside the base's, and names its problems", async (page, t, language) => {
+  const name = `charted-${language.toLowerCase()}`;
+  await node.api("POST", "/lanes", { name, members: ["version=v9"], jobs: ["nightly"] });
+  const calls = [name, "base"].map((lane, index) => ({ service: "stock", lane, requests: 8, errors: 2 - index, latency_buckets: [0, 8] }));
+  const report = { process: { service: "order", host: node.host }, calls };
+  await open(page, `/lanes/${name}`);
+  await shows(page, language === "en" ? "the job nightly does not exist" : "任务 nightly 不存在");
+
+  const chart = page.locator(".card", { has: page.getByRole("heading", { name: t("Error rate") }) });
+  await until("the chart", async () => {
+    await node.call(8848, "POST", "/nacos/diwan/v1/traffic", report);
+    const legend = await chart.innerText();
+    return legend.includes(name) && legend.includes(t("Base"));
+  });
+  await shows(row(page, name), /25(\.0+)? ?%/);
+  await node.api("DELETE", `/lanes/${name}`);
 });
 
 test("a lane is promoted", async (page) => {

@@ -973,6 +973,8 @@ export interface InstanceConnection {
   is_unhealthy: boolean;
   /** Whether a drain or a lane keeps the registration out of every list. */
   is_hidden: boolean;
+  /** Whether a configuration client has connected before it belonged to its present lane. */
+  has_changed_lane: boolean;
   /** Whether the client receives work, and no other client could take that work over. */
   is_last: boolean;
   /** The unfinished work: unacknowledged pushes of the service, queues and unacknowledged messages, */
@@ -1196,6 +1198,17 @@ export interface LaneList {
   total: number | null;
 }
 
+/** A reason why a lane may not work as its definition suggests. */
+export interface LaneProblem {
+  kind: LaneProblemKind;
+  /** The node, service, instance, job, expression, namespace or number that the kind refers to. */
+  subject: string;
+  /** An address, or the cause in English. */
+  detail: string;
+}
+
+export type LaneProblemKind = "missing_node" | "lagging_node" | "empty_base" | "unknown_subscribers" | "shared_address" | "two_lanes" | "unselected_configuration" | "started_outside_lane" | "registered_elsewhere" | "no_configuration_client" | "missing_job" | "no_gateway" | "condition_without_data" | "invalid_condition" | "ignored_namespace" | "only_fallbacks";
+
 /** A lane as it is stored. */
 export interface LaneRecord {
   lane: Lane;
@@ -1214,10 +1227,12 @@ export interface LaneStatus {
   instances: string[];
   traffic: LaneTrafficSummary;
   base_traffic: LaneTrafficSummary;
+  /** The English text of each item in `problems`. */
   warnings: string[];
+  problems: LaneProblem[];
 }
 
-/** The requests of one lane, or of the base, that gateways have finished in the last minute. */
+/** The requests of one lane, or of the base, that a caller has finished in the last minute. */
 export interface LaneTraffic {
   /** The name of the lane, or `base`. */
   lane: string;
@@ -1231,7 +1246,7 @@ export interface LaneTraffic {
   latency_buckets: number[];
 }
 
-/** The traffic of one lane, or of the base, through all gateways in the last minute. */
+/** The traffic of one lane, or of the base, from all proxies and starters in the last minute. */
 export interface LaneTrafficSummary {
   requests: number;
   /** The marked requests that no member has served. The other fields omit them. */

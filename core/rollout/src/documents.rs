@@ -35,6 +35,16 @@ pub struct GatewayLane {
     pub is_strict: bool,
 }
 
+impl From<&Lane> for GatewayLane {
+    fn from(lane: &Lane) -> Self {
+        Self {
+            name: lane.name.clone(),
+            entry: lane.entry.clone(),
+            is_strict: lane.is_strict,
+        }
+    }
+}
+
 impl GatewayLanes {
     /// Returns the lane that a request enters. `read_value` returns the request's header, cookie or
     /// claim of the given name, or its client's address. Listed values precede percentages.
@@ -84,13 +94,8 @@ impl Rules {
 }
 
 fn gateway_lanes(lanes: &[&Lane]) -> GatewayLanes {
-    let lanes = lanes.iter().map(|lane| GatewayLane {
-        name: lane.name.clone(),
-        entry: lane.entry.clone(),
-        is_strict: lane.is_strict,
-    });
     GatewayLanes {
-        lanes: lanes.collect(),
+        lanes: lanes.iter().copied().map(GatewayLane::from).collect(),
     }
 }
 

@@ -16,17 +16,20 @@ mod routing;
 mod rules;
 mod selection;
 mod selector;
+mod spread;
+pub mod starter;
 
 pub use documents::{GATEWAY_DATA_ID, GatewayLane, GatewayLanes, is_derived_configuration};
 pub use drain::{
     Drain, DrainPhase, NodeObservation, NodeState, Observation, registered_elsewhere, socket_prefix,
 };
 pub use identity::{
-    APPLICATION_LABEL, BASE_LANE, FRAMEWORK_LABEL, Framework, INSTANCE_LABEL, Identity,
-    LANE_HEADER, LANE_LABEL, ROUTES_LANES_LABEL, ZONE_LABEL, normalize_host,
+    ADDRESS_LABEL, APPLICATION_LABEL, BASE_LANE, FRAMEWORK_LABEL, Framework, INSTANCE_LABEL,
+    Identity, LANE_HEADER, LANE_LABEL, PORTS_LABEL, ROUTES_LANES_LABEL, ZONE_LABEL, normalize_host,
 };
 pub use join::{InstanceName, join_instances};
 pub use routing::{Placement, Routing};
 pub use rules::{RuleError, Rules};
 pub use selection::{Candidate, Viewpoint, select_consumers, select_providers};
 pub use selector::{Selector, SelectorError};
+pub use spread::{ClientLoad, ClientMoves, plan_moves};

@@ -16,7 +16,7 @@ pub struct Viewpoint {
 }
 
 /// An instance of a service, or an executor of a job.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Candidate {
     pub placement: Placement,
     /// Whether the instance is healthy and enabled, and has a weight.

@@ -1,5 +1,6 @@
 //! The selectors that name the members of a lane.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -71,7 +72,7 @@ impl Selector {
             }
             Self::Labels(labels) => labels
                 .iter()
-                .all(|(name, value)| client.label(name).is_some_and(|actual| actual == **value)),
+                .all(|(name, value)| read_label(client, name).is_some_and(|it| it == **value)),
         }
     }
 
@@ -99,6 +100,16 @@ impl Selector {
             _ => None,
         }
     }
+}
+
+/// The starter adds a prefix to its labels for Dubbo, where `version` or `group` would change the
+/// service. The labels that the node derives from an authorised name cannot be replaced that way.
+fn read_label<'a>(client: &'a (impl Identity + ?Sized), name: &str) -> Option<Cow<'a, str>> {
+    if ["namespace", "service"].contains(&name) {
+        return client.label(name);
+    }
+    let prefixed = client.label(&["diwan.label.", name].concat());
+    prefixed.or_else(|| client.label(name))
 }
 
 fn is_subset(part: &BTreeMap<String, String>, whole: &BTreeMap<String, String>) -> bool {

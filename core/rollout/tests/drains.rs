@@ -321,3 +321,31 @@ fn work_at_a_processs_other_address_is_drained_or_makes_the_drain_incomplete() {
     let status = start_drain(&connections[..1]).status(&observe_nodes("ab", &connections), 0);
     assert!(status.is_incomplete && status.warnings.concat().contains("10.0.0.1:80"));
 }
+
+#[test]
+fn a_process_id_distinguishes_a_restart_from_a_reconnection() {
+    use DrainPhase::{Draining, Stopped, WarmingUp};
+    let registered = |socket: &str, process: &str| InstanceConnection {
+        labels: [("diwan.process".to_owned(), process.to_owned())].into(),
+        ..registered_over(socket)
+    };
+
+    for steps in [
+        // The process restarts while its node is down.
+        &[("b", "", "1", Draining), ("b", "b/1", "2", WarmingUp)][..],
+        // A load balancer closes the connection, and the process registers again.
+        &[
+            ("ab", "", "1", Stopped),
+            ("ab", "b/1", "1", Draining),
+            ("ab", "", "1", Stopped),
+            ("ab", "a/2", "2", WarmingUp),
+        ],
+    ] {
+        let mut drain = start_drain(&[registered("a/1", "1")]);
+        for (serving, socket, process, expected) in steps {
+            let observation = observe_nodes(serving, &[registered(socket, process)]);
+            drain = drain.advance(&observation, 1_000).unwrap();
+            assert_eq!(drain.phase, *expected, "{serving} {socket} {process}");
+        }
+    }
+}

@@ -4,6 +4,8 @@
 mod drains;
 mod instances;
 mod lanes;
+mod spread;
+mod starter;
 
 use diwan_wire_admin::instances::{ConnectionKind, InstanceConnection, ProcessHint};
 

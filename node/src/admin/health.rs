@@ -238,6 +238,7 @@ async fn metrics_text(admin: &Admin, format: Format) -> Result<String, ApiError>
     admin.transport.read_metrics(&readings);
     admin.monitor.read_metrics(&readings);
     admin.pages.read_metrics(&readings);
+    super::rollout::read_lane_metrics(admin, &readings);
 
     readings.add(
         "diwan_audit_uncollected_total",

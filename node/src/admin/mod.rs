@@ -65,6 +65,7 @@ pub(crate) struct Admin {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) registry: Arc<LocalRegistry>,
     pub(crate) routing: Arc<LocalRouting>,
+    pub(crate) rollouts: Arc<rollout::Rollouts>,
     /// Name of the Raft group that replicates the `/meta` key-value store.
     pub(crate) meta_group: String,
     pub(crate) registers: Registers,

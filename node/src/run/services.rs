@@ -177,6 +177,7 @@ pub(super) async fn start_services(
         view: role_node.view.clone(),
         registry: role_node.registry.clone(),
         routing: role_node.routing.clone(),
+        rollouts: Arc::default(),
         meta_group: settings.raft.group.clone(),
         registers: local.registers,
         logs: replication.external_logs,

@@ -33,9 +33,9 @@ pub use local_config::{ConfigDetails, ConfigService, ConfigValue, LocalConfig};
 pub use local_metrics::{LocalMetrics, MetricsService, OwnMetrics, SamplesError};
 pub use local_registry::{
     LocalRegistry, NacosConfirmedPush, NacosPeer, NacosPush, OwnInstance, RegisteredInstance,
-    RegistryService,
+    RegistryService, STARTER_PATH,
 };
-pub use local_routing::{ConnectionQuery, LocalRouting, RulesError};
+pub use local_routing::{ConnectionQuery, LocalRouting, MoveOrder, RulesError};
 pub use node::{Node, ServiceLog, Storage};
 pub use notifier::{
     Alarm, DELIVERY_BACKOFF, DELIVERY_PERIOD, DeliveryError, Email, MailService, Notifier,

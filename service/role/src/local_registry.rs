@@ -6,12 +6,16 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use diwan_core_auth::Principal;
-use diwan_core_rollout::Rules;
+use diwan_core_rollout::starter::PlacedService;
+use diwan_core_rollout::{Routing, Rules};
 use diwan_wire_admin::instances::InstanceConnection;
 use diwan_wire_nacos::{Failure, Instance, InstanceRequest, ItemName, Payload, Request};
 use tokio::sync::watch;
 
 use crate::{RulesError, Task};
+
+/// The prefix of the Spring Boot starter's routes on the port of the Nacos HTTP API.
+pub const STARTER_PATH: &str = "/nacos/diwan/v1";
 
 /// Pushes a message to a Nacos client. Returns false if the connection cannot accept it.
 pub type NacosPush = Arc<dyn Fn(Payload) -> bool + Send + Sync>;
@@ -61,7 +65,7 @@ pub struct RegisteredInstance {
     pub metadata: BTreeMap<String, String>,
 }
 
-/// This node's registry. Both fields stay empty if that role is off.
+/// This node's registry. Its addresses and its service stay empty if that role is off.
 #[derive(Default)]
 pub struct LocalRegistry {
     /// Bolt listen address of the registry. It is set before any role starts.
@@ -70,6 +74,8 @@ pub struct LocalRegistry {
     pub nacos: OnceLock<SocketAddr>,
     /// The running registry. It is set when the registry has started.
     pub service: OnceLock<Arc<dyn RegistryService>>,
+    /// The routes under [`STARTER_PATH`]. They are set before any role starts.
+    pub starter_routes: OnceLock<Router>,
 }
 
 /// A running registry.
@@ -112,6 +118,10 @@ pub trait RegistryService: Send + Sync {
     /// Returns the instances of all Nacos services, including the unhealthy and disabled ones.
     /// Returns `None` while the registry cannot be read.
     fn instances(&self) -> Task<'_, Option<Vec<RegisteredInstance>>>;
+
+    /// Returns the routing with the HTTP services that have an instance outside the base, or `None`
+    /// while the registry cannot be read.
+    fn placed_services(&self) -> Task<'_, Option<(Arc<Routing>, Vec<PlacedService>)>>;
 
     /// Lists `instance` until the node stops, but only while all other instances of its service
     /// belong to this cluster.

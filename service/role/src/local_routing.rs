@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use diwan_core_rollout::{Routing, normalize_host};
+use diwan_core_rollout::{ClientMoves, Routing, normalize_host};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{SetOnce, watch};
 
@@ -54,6 +55,20 @@ impl ConnectionQuery {
     pub fn includes_host(&self, host: &str) -> bool {
         let hosts = self.hosts.as_ref();
         hosts.is_none_or(|hosts| hosts.contains(&*normalize_host(host)))
+    }
+}
+
+/// Selects the clients that a role asks to connect to another node.
+#[derive(Clone, Debug)]
+pub struct MoveOrder {
+    pub moves: ClientMoves,
+    /// The addresses of drained instances. A drain would take a closed connection for a stop.
+    pub spared_hosts: BTreeSet<String>,
+}
+
+impl MoveOrder {
+    pub fn allows(&self, host: &str, connection_age: Duration) -> bool {
+        connection_age > self.moves.age_min && !self.spared_hosts.contains(&*normalize_host(host))
     }
 }
 

@@ -128,6 +128,16 @@ pub trait Running: Send + Sync {
         Box::pin(async { Vec::new() })
     }
 
+    /// Returns the number of client connections, if any node of the cluster could serve them.
+    fn movable_client_count(&self) -> Option<usize> {
+        None
+    }
+
+    /// Makes some clients reconnect, and returns their number.
+    fn move_clients(&self, _: crate::MoveOrder) -> Task<'_, usize> {
+        Box::pin(async { 0 })
+    }
+
     /// Returns the role's timers and schedules, with one item for each log.
     fn timed_work(&self) -> Vec<&dyn TimedWork> {
         Vec::new()

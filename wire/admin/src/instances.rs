@@ -57,6 +57,8 @@ pub struct InstanceConnection {
     pub is_unhealthy: bool,
     /// Whether a drain or a lane keeps the registration out of every list.
     pub is_hidden: bool,
+    /// Whether a configuration client has connected before it belonged to its present lane.
+    pub has_changed_lane: bool,
     /// Whether the client receives work, and no other client could take that work over.
     pub is_last: bool,
     /// The unfinished work: unacknowledged pushes of the service, queues and unacknowledged messages,

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::lane_problems::{LaneProblem, LaneProblemKind};
+
 /// The upper bounds of the latency buckets in [`LaneTraffic`]. One more bucket has no bound.
 pub const LATENCY_BOUNDS_MS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000];
 
@@ -101,7 +103,7 @@ pub struct LaneList {
     pub total: Option<usize>,
 }
 
-/// The requests of one lane, or of the base, that gateways have finished in the last minute.
+/// The requests of one lane, or of the base, that a caller has finished in the last minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -119,7 +121,7 @@ pub struct LaneTraffic {
     pub latency_buckets: Vec<u64>,
 }
 
-/// The traffic of one lane, or of the base, through all gateways in the last minute.
+/// The traffic of one lane, or of the base, from all proxies and starters in the last minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -143,7 +145,9 @@ pub struct LaneStatus {
     pub instances: Vec<String>,
     pub traffic: LaneTrafficSummary,
     pub base_traffic: LaneTrafficSummary,
+    /// The English text of each item in `problems`.
     pub warnings: Vec<String>,
+    pub problems: Vec<LaneProblem>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ pub mod db;
 mod error;
 pub mod instances;
 pub mod job;
+mod lane_problems;
 pub mod lanes;
 pub mod logs;
 pub mod metrics;

@@ -15,6 +15,7 @@ mod queue_permissions;
 mod rights;
 mod secrets;
 mod sessions;
+mod starter;
 pub(crate) mod table;
 
 use std::fs;

@@ -1,11 +1,13 @@
 <script lang="ts">
-  import { cli, common, DASH, del, formatNumber, formatPercent, href, navigate, path, poll, post, translate, url } from "../../lib";
+  import { cli, common, DASH, del, formatNumber, formatPercent, href, locale, navigate, path, poll, post, session, translate, url } from "../../lib";
   import type { LaneStatus } from "../../lib/api";
   import { Action, Badge, Card, Detail, Details, Field, Load, Notice, Page, Table, Time, Warnings } from "../../ui";
   import EditLane from "./EditLane.svelte";
   import { Force } from "./force.svelte";
   import { describeEntry, LANE_TONES } from "./lane";
+  import LaneCharts from "./LaneCharts.svelte";
   import { laneStates, m } from "./messages";
+  import { CHINESE_PROBLEMS } from "./problems";
 
   const { name }: { name: string } = $props();
 
@@ -56,10 +58,10 @@
     {/if}
   {/snippet}
   <Load {resource}>
-    {#snippet children({ record: { lane, changed_ms, abort_reason }, instances, traffic, base_traffic, warnings })}
+    {#snippet children({ record: { lane, changed_ms, abort_reason }, instances, traffic, base_traffic, warnings, problems })}
       {@const comparison = [{ label: name, ...traffic }, { label: m.base, ...base_traffic }]}
       {#if abort_reason}<Notice tone="warn"><strong>{m.abortedBecause}</strong> <span lang="en">{abort_reason}</span></Notice>{/if}
-      <Warnings {warnings} />
+      <Warnings warnings={locale.current === "en" ? warnings : problems.map((problem) => CHINESE_PROBLEMS[problem.kind](problem))} />
       <Card>
         <Details>
           <Detail label={m.selectors} value={lane.members.join("; ")} mono />
@@ -82,6 +84,7 @@
           <td class="num">{formatNumber(fallbacks)}</td>
         {/snippet}
       </Table>
+      {#if session.shows("metrics")}<LaneCharts {name} />{/if}
       <Table label={m.members} heading rows={instances} columns={[m.instance]} key={(id) => id} empty={m.noMembers}>
         {#snippet row(id)}<td><a class="mono" href={href(["instances", id])}>{id}</a></td>{/snippet}
       </Table>

@@ -76,7 +76,7 @@ export const m = defineMessages({
   members: ["Members", "成员"],
   noMembers: ["No member is connected", "没有已连接的成员"],
 
-  traffic: ["Gateway traffic in the last minute", "最近一分钟的网关流量"],
+  traffic: ["Calls in the last minute", "最近一分钟的调用"],
   base: ["Base", "基线"],
   requests: ["Requests", "请求数"],
   fallbacks: ["Fell back to the base", "回落到基线"],

@@ -195,7 +195,7 @@ impl Drain {
                 "the instance connects from {peer}, so the drain does not see its transactions"
             ));
         }
-        if self.silent_ms.is_some() && !self.is_held {
+        if self.silent_ms.is_some() && !self.is_held && self.process.is_none() {
             let remark =
                 "the process was silent, so a restart since then needs the drain to be undone";
             gaps.remarks.insert(remark.to_owned());

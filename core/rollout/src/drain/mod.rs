@@ -2,7 +2,8 @@
 //!
 //! No protocol identifies a process. A drain therefore remembers the instance's open connections.
 //! The process has stopped when all of them have closed on a node that has kept running,
-//! unless the node has closed them because the process was silent.
+//! unless the node has closed them because the process was silent. A process ID in the labels of
+//! its registrations takes precedence over this evidence.
 
 mod extent;
 
@@ -14,6 +15,7 @@ use diwan_wire_admin::instances::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::identity::PROCESS_LABEL;
 use crate::join::{HostNames, claimed_ports, instance_id, with_port};
 use crate::{FRAMEWORK_LABEL, Framework, Identity, InstanceName};
 
@@ -87,6 +89,8 @@ pub struct Drain {
     /// `None` if the instance had no registration.
     keepalive: Option<Keepalive>,
     sockets: BTreeSet<String>,
+    /// The ID of the drained process, if it has one.
+    process: Option<String>,
 }
 
 /// The state of the cluster at one moment.
@@ -160,6 +164,7 @@ impl Drain {
             cache_ms: options.cache_ms.or(cache_ms).unwrap_or(0),
             warm_up_ms: options.warm_up_ms.unwrap_or(0),
             keepalive: keepalive.max(),
+            process: process_ids(&connections).next().cloned(),
             ..Self::default()
         };
         drain.sockets = drain.current_sockets(&connections, &Observation::default());
@@ -236,7 +241,24 @@ impl Drain {
                 .silent_ms
                 .is_some_and(|ms| now_ms >= ms + STOPPED_RETENTION_MS);
 
+        let is_same_process = process_ids(&connections).any(|id| Some(id) == self.process.as_ref());
+        let successor = process_ids(&connections).find(|id| Some(*id) != self.process.as_ref());
+        let has_restarted = self.process.is_some() && successor.is_some();
+        let resume = |process: Option<&String>| Self {
+            sockets: self
+                .open_sockets(&connections)
+                .into_iter()
+                .take(SOCKETS_MAX)
+                .collect(),
+            process: process.cloned(),
+            silent_ms: None,
+            ..enter(DrainPhase::Draining)
+        };
+
         match self.phase {
+            DrainPhase::Draining if has_restarted && !self.is_held => {
+                (self.warm_up_ms > 0).then(|| enter(DrainPhase::WarmingUp))
+            }
             DrainPhase::Draining if self.sockets.iter().any(is_silent) => {
                 let sockets = self.sockets.iter().filter(|it| !is_silent(it)).cloned();
                 Some(Self {
@@ -261,14 +283,12 @@ impl Drain {
                     ..self.clone()
                 })
             }
-            DrainPhase::Stopped if self.is_held && self.has_returned(&connections) => Some(Self {
-                sockets: self
-                    .open_sockets(&connections)
-                    .into_iter()
-                    .take(SOCKETS_MAX)
-                    .collect(),
-                ..enter(DrainPhase::Draining)
-            }),
+            DrainPhase::Stopped
+                if (self.is_held || is_same_process && !has_restarted)
+                    && self.has_returned(&connections) =>
+            {
+                Some(resume(successor.or(self.process.as_ref())))
+            }
             DrainPhase::Stopped if self.has_returned(&connections) => {
                 (self.warm_up_ms > 0).then(|| enter(DrainPhase::WarmingUp))
             }
@@ -429,6 +449,11 @@ impl Drain {
 
 fn is_registration(connection: &InstanceConnection) -> bool {
     connection.kind == ConnectionKind::Registration
+}
+
+fn process_ids<'a>(connections: &[&'a InstanceConnection]) -> impl Iterator<Item = &'a String> {
+    let registrations = connections.iter().filter(|it| is_registration(it));
+    registrations.filter_map(|it| it.labels.get(PROCESS_LABEL))
 }
 
 fn is_on_serving_node(socket: &str, observation: &Observation) -> bool {

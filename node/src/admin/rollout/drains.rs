@@ -32,6 +32,35 @@ const DURATION_MS_MAX: u64 = 3_600_000;
 /// Maximum time for which a new drain waits until all nodes have applied the earlier ones.
 const LAG_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Marks a request from the starter. Nacos' port may have no login, so its callers never have more
+/// rights than an application's own account.
+#[derive(Clone, Copy)]
+pub(super) struct OwnDrain;
+
+#[derive(Clone, Copy)]
+struct Caller<'a> {
+    principal: &'a Principal,
+    is_operator: bool,
+}
+
+impl<'a> Caller<'a> {
+    fn from_request(call: &'a ApiRequest) -> Result<Self, ApiError> {
+        let principal: &Principal = call.extension()?;
+        Ok(Self {
+            principal,
+            is_operator: principal.require(Role::Operator).is_ok()
+                && call.extension::<OwnDrain>().is_err(),
+        })
+    }
+
+    fn operator_needed_error(self) -> ApiError {
+        match self.principal.require(Role::Operator) {
+            Err(denied) => denied.into(),
+            Ok(_) => ApiError::invalid("an instance without a registration cannot drain itself"),
+        }
+    }
+}
+
 pub(super) async fn drain_instance(admin: Admin, call: ApiRequest) -> Reply<DrainStatus> {
     let options = call.query::<DrainQuery>()?;
     if options
@@ -44,12 +73,16 @@ pub(super) async fn drain_instance(admin: Admin, call: ApiRequest) -> Reply<Drai
             "the wait, the cache time and the warm-up can be at most 1 h",
         ));
     }
+    if options.hold && call.extension::<OwnDrain>().is_ok() {
+        return Err(ApiError::invalid("only the admin API can hold a drain"));
+    }
     let deadline = options
         .wait_ms
         .map(|ms| Instant::now() + Duration::from_millis(ms));
 
     let name = InstanceName::parse(call.path_parameter("id"));
-    let (drain, observation) = start_drain(&admin, call.extension()?, &name, &options).await?;
+    let (drain, observation) =
+        start_drain(&admin, Caller::from_request(&call)?, &name, &options).await?;
     tracing::info!(instance = drain.id(), "draining an instance");
 
     match deadline {
@@ -60,7 +93,7 @@ pub(super) async fn drain_instance(admin: Admin, call: ApiRequest) -> Reply<Drai
 
 async fn start_drain(
     admin: &Admin,
-    caller: &Principal,
+    caller: Caller<'_>,
     name: &InstanceName,
     options: &DrainQuery,
 ) -> Result<(Drain, Observation), ApiError> {
@@ -107,7 +140,7 @@ async fn locate_process(
 
 /// Returns the drain to store, which may exist already.
 fn plan_drain(
-    caller: &Principal,
+    caller: Caller<'_>,
     (routing, observation): (&Routing, &Observation),
     name: &InstanceName,
     options: &DrainQuery,
@@ -144,7 +177,7 @@ fn plan_drain(
     drain.namespaces = namespaces;
     match shared_port {
         Some(port) => drain.limit_to_port(port),
-        None if caller.require(Role::Operator).is_ok() => drain.join_source(observation),
+        None if caller.is_operator => drain.join_source(observation),
         None => {}
     }
     Ok(drain)
@@ -156,13 +189,13 @@ fn plan_drain(
 /// Anyone can register any address. So unless the registrations come from their own address, the
 /// drain is limited to their namespaces, which are returned.
 fn authorize_drain(
-    caller: &Principal,
+    caller: Caller<'_>,
     connections: &[InstanceConnection],
     is_held: bool,
 ) -> Result<BTreeSet<String>, ApiError> {
-    let Err(denied) = caller.require(Role::Operator) else {
+    if caller.is_operator {
         return Ok(BTreeSet::new());
-    };
+    }
 
     let mut namespaces = BTreeSet::new();
     let mut is_at_own_address = true;
@@ -178,16 +211,16 @@ fn authorize_drain(
             name: &registration.name,
         };
         if is_held {
-            caller.write(service)?;
+            caller.principal.write(service)?;
         } else {
-            caller.register(service)?;
+            caller.principal.register(service)?;
         }
         namespaces.insert(namespace.to_owned());
         is_at_own_address &= registration.peer.as_ref() == Some(&registration.host);
     }
 
     match (namespaces.is_empty(), is_at_own_address) {
-        (true, _) => Err(denied.into()),
+        (true, _) => Err(caller.operator_needed_error()),
         (false, true) => Ok(BTreeSet::new()),
         (false, false) => Ok(namespaces),
     }
@@ -297,8 +330,8 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
             ));
         }
     };
-    let caller: &Principal = call.extension()?;
-    if let Err(denied) = caller.require(Role::Operator) {
+    let caller = Caller::from_request(&call)?;
+    if !caller.is_operator {
         let observation = observe_host(&admin, &routing, &drain.host)
             .await
             .observation;
@@ -308,7 +341,7 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
             drain.is_held,
         )?;
         if !limit.is_empty() && limit != drain.namespaces {
-            return Err(denied.into());
+            return Err(caller.operator_needed_error());
         }
     }
 

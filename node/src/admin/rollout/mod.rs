@@ -8,24 +8,50 @@ mod instances;
 mod lane_status;
 mod lanes;
 mod observation;
+mod spreading;
+mod starter;
 mod supervisor;
+mod traffic;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use diwan_core_rollout::starter::{LaneFigures, ReportTable};
 use diwan_core_rollout::{Routing, RuleError, Rules};
 use diwan_service_role::{RegistryService, RulesError};
 use diwan_wire_admin::routes::rollout as routes;
 use diwan_wire_admin::server::ApiRouter;
 use diwan_wire_admin::{ApiError, ErrorCode, Reason};
 
+use parking_lot::Mutex;
+
 use super::Admin;
+pub(super) use traffic::read_lane_metrics;
 
 /// Maximum number of attempts to change the rules while other requests change them too.
 const ATTEMPTS_MAX: usize = 50;
 
-/// Responds to other nodes, and follows the drains and the lanes' abort conditions.
+/// The state of the lanes that only this node has.
+#[derive(Default)]
+pub(crate) struct Rollouts {
+    snapshots: starter::Snapshots,
+    reports: Mutex<ReportTable>,
+    /// The traffic of each active lane. It is empty unless this node supervises the lanes.
+    figures: Mutex<BTreeMap<String, LaneFigures>>,
+}
+
+/// Responds to other nodes and to the starter, and starts the background tasks.
 pub(crate) fn start_rollouts(admin: &Admin) {
     observation::serve_reports(admin);
+    traffic::serve_reports(admin);
+    let _ = admin
+        .registry
+        .starter_routes
+        .set(starter::starter_routes(admin));
+
+    diwan_core_cold::spawn(starter::refresh_snapshots(admin.clone()));
+    diwan_core_cold::spawn(traffic::measure_lanes(admin.clone()));
+    diwan_core_cold::spawn(spreading::spread_clients(admin.clone()));
     diwan_core_cold::spawn(supervisor::follow_drains(admin.clone()));
     diwan_core_cold::spawn(supervisor::follow_abort_conditions(admin.clone()));
 }

@@ -11,7 +11,9 @@ use diwan_service_role::{Availability, ConnectionQuery};
 use diwan_storage_raft::PeerId;
 use diwan_storage_runtime::ServiceReply;
 use diwan_wire_admin::instances::{ConnectionKind, InstanceConnection};
+use diwan_wire_admin::lanes::{LaneProblem, LaneProblemKind as Kind};
 use diwan_wire_admin::{ApiError, ErrorCode};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -56,6 +58,13 @@ impl ClusterReport {
     pub(super) fn warnings(&self) -> Vec<String> {
         let failures = self.failures.iter();
         Vec::from_iter(failures.map(|(node, error)| format!("the node {node} {error}")))
+    }
+
+    pub(super) fn lane_problems(&self) -> Vec<LaneProblem> {
+        let failures = self.failures.iter();
+        let missing = failures.map(|(node, error)| Kind::MissingNode.with_detail(node, error));
+        let lagging = self.lagging_node().map(|it| Kind::LaggingNode.about(it));
+        missing.chain(lagging).collect()
     }
 
     /// Fails if a running node would ignore new rules.
@@ -161,18 +170,42 @@ async fn fetch_report(
     }
 }
 
-/// Returns the connections at `hosts`, or at all addresses. Standbys have no clients.
+/// Returns the nodes that may have clients, which standbys do not.
+async fn serving_nodes(admin: &Admin) -> BTreeSet<String> {
+    let members = BTreeSet::from_iter(admin.cluster.all_members().await);
+    let mut nodes = &members - &admin.monitor.own_report().standbys();
+    nodes.insert(admin.process.name.clone());
+    nodes
+}
+
+/// Sends an empty request to the other nodes that have clients. A failed one yields `None`.
+pub(super) async fn query_other_nodes<T: DeserializeOwned>(
+    admin: &Admin,
+    class: &'static str,
+) -> Vec<Option<T>> {
+    let mut requests = JoinSet::new();
+    for name in serving_nodes(admin).await {
+        if name != admin.process.name {
+            let node = admin.node.clone();
+            requests.spawn(async move {
+                let response = node.call(name.parse().ok()?, class, Bytes::new(), REPORT_TIMEOUT);
+                response.await.ok()
+            });
+        }
+    }
+
+    let responses = requests.join_all().await.into_iter();
+    Vec::from_iter(responses.map(|response| serde_json::from_slice(&response?).ok()))
+}
+
+/// Returns the connections at `hosts`, or at all addresses.
 pub(super) async fn observe_cluster(
     admin: &Admin,
     routing: &Routing,
     hosts: Option<BTreeSet<String>>,
 ) -> ClusterReport {
-    let members = BTreeSet::from_iter(admin.cluster.all_members().await);
-    let mut nodes = &members - &admin.monitor.own_report().standbys();
-    nodes.insert(admin.process.name.clone());
-
     let mut requests = JoinSet::new();
-    for node in nodes {
+    for node in serving_nodes(admin).await {
         let admin = admin.clone();
         let hosts = hosts.clone();
         requests.spawn(async move {

@@ -22,7 +22,7 @@ const DRAIN_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const CONDITION_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns whether this node leads the registry's log. With an external log store, all nodes act.
-fn is_supervisor(admin: &Admin) -> bool {
+pub(super) fn is_supervisor(admin: &Admin) -> bool {
     let report = admin.monitor.own_report();
     let log = report.logs.get(diwan_service_registry::role::ROLE.logs[0]);
     let is_leader = log.is_some_and(|log| log.leader.as_ref() == Some(&report.name));

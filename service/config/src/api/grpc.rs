@@ -110,6 +110,11 @@ pub struct Session {
     pub client_version: String,
     /// The client as the routing sees it.
     pub(crate) identity: Arc<InstanceConnection>,
+    pub(super) started: tokio::time::Instant,
+    /// The lane whose configurations the client received when it connected.
+    pub(super) first_lane: Option<Arc<str>>,
+    /// Whether the node has asked the client to connect to another node.
+    pub(super) is_moved: AtomicBool,
     /// Channel for the requests that the server pushes to the client.
     pub pushes: mpsc::Sender<Result<Payload, Status>>,
     pub(super) watcher: Watcher,
@@ -127,11 +132,16 @@ impl Session {
         client_version: String,
         pushes: mpsc::Sender<Result<Payload, Status>>,
         watcher: Watcher,
+        routing: &diwan_core_rollout::Routing,
     ) -> Self {
+        let identity = client_identity(&client);
         Self {
+            started: tokio::time::Instant::now(),
+            first_lane: routing.place(&identity).config_lane,
+            is_moved: AtomicBool::new(false),
             id: u64::from_le_bytes(random_bytes()),
             fuzzy_tasks: Mutex::default(),
-            identity: Arc::new(client_identity(&client)),
+            identity: Arc::new(identity),
             client,
             client_version,
             pushes,

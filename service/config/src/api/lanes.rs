@@ -1,10 +1,13 @@
 //! The effects of lanes on configurations: the lane label of clients, and derived values.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use diwan_core_auth::{Principal, Readable};
-use diwan_core_rollout::{APPLICATION_LABEL, LANE_LABEL, is_derived_configuration};
+use diwan_core_rollout::{
+    ADDRESS_LABEL, APPLICATION_LABEL, LANE_LABEL, PORTS_LABEL, is_derived_configuration,
+};
 use diwan_service_role::{ConnectionQuery, LocalRouting};
 use diwan_wire_admin::instances::{ConnectionKind, InstanceConnection, ProcessHint};
 
@@ -28,6 +31,16 @@ pub(super) fn client_identity(client: &Client) -> InstanceConnection {
         is_available: true,
         ..InstanceConnection::default()
     };
+
+    // The starter reports the address and the port that its process is about to register.
+    let address = identity.labels.get(ADDRESS_LABEL);
+    if let Some(address) = address.filter(|it| it.parse::<IpAddr>().is_ok()) {
+        identity.host.clone_from(address);
+    }
+    identity.port = identity
+        .labels
+        .get(PORTS_LABEL)
+        .and_then(|it| it.parse().ok());
 
     if !["", "-", "unknown"].contains(&&*client.application) {
         identity.name.clone_from(&client.application);
@@ -127,15 +140,18 @@ impl Configuration {
         &self,
         query: &ConnectionQuery,
     ) -> Vec<InstanceConnection> {
+        let routing = self.routing.current();
         let connections = self.connections.all().into_iter();
         let clients = connections.filter_map(|connection| {
             let session = connection.session.get()?;
-            let is_wanted =
-                query.includes_host(&session.client.ip) && session.watcher.watched_key_count() > 0;
+            let is_wanted = query.includes_host(&session.identity.host)
+                && session.watcher.watched_key_count() > 0;
             is_wanted.then(|| InstanceConnection {
                 peer: Some(connection.peer.ip().to_canonical().to_string()),
                 socket: Some(connection.id.to_string()),
-                ..client_identity(&session.client)
+                has_changed_lane: routing.place(&*session.identity).config_lane
+                    != session.first_lane,
+                ..InstanceConnection::clone(&session.identity)
             })
         });
         clients.collect()

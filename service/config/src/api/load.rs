@@ -5,9 +5,11 @@
 //! alibaba/nacos:core/src/main/java/com/alibaba/nacos/core/service/NacosServerLoaderService.java,
 //! alibaba/nacos:config/src/main/java/com/alibaba/nacos/config/server/controller/v3/MetricsControllerV3.java
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use diwan_core_cold::ColdSort as _;
+use diwan_service_role::MoveOrder;
 use diwan_wire_nacos::push_payload;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -76,6 +78,27 @@ pub(super) fn send_connect_reset(connection: &Connection, to: Option<&str>) {
 }
 
 impl Configuration {
+    pub(crate) fn connection_count(&self) -> usize {
+        self.connections.all().len()
+    }
+
+    /// Sends clients to the next server in their own lists, and returns their number. Clients of
+    /// locks stay, because a lock belongs to its connection.
+    pub(crate) fn reset_connections(&self, order: &MoveOrder) -> usize {
+        let connections = self.connections.all();
+        let movable = connections.iter().filter(|connection| {
+            connection.session.get().is_some_and(|session| {
+                let module = session.client.labels.get("module");
+                module.is_some_and(|it| it == "config" || it == "naming")
+                    && order.allows(&session.identity.host, session.started.elapsed())
+                    && !session.is_moved.swap(true, Relaxed)
+            })
+        });
+
+        let moved = movable.take(order.moves.count);
+        moved.map(|it| send_connect_reset(it, None)).count()
+    }
+
     pub(super) fn local_load(&self) -> NodeLoad {
         let identity = self.nodes.as_ref();
         let identity = identity.map(|nodes| (nodes.name.clone(), nodes.endpoints.nacos.clone()));
@@ -83,7 +106,7 @@ impl Configuration {
         NodeLoad {
             node,
             address,
-            connections: self.connections.all().len(),
+            connections: self.connection_count(),
         }
     }
 

@@ -220,10 +220,12 @@ async fn authenticate_request(
         Ok(Principal::without_rights())
     } else if let Some(token) = plain_token(&request) {
         login.authenticate(token)
-    } else if request.uri().path().starts_with("/nacos/prometheus")
+    } else if ["/nacos/prometheus", diwan_service_role::STARTER_PATH]
+        .iter()
+        .any(|prefix| request.uri().path().starts_with(prefix))
         && request.headers().contains_key(header::AUTHORIZATION)
     {
-        // As in Nacos, only these routes accept HTTP Basic, which is how Prometheus logs in.
+        // Only Prometheus and the Spring Boot starter log in with HTTP Basic.
         Login::for_cluster_users(&login, true)
             .authenticate(request.headers())
             .await

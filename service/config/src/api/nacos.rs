@@ -73,7 +73,14 @@ pub(super) async fn start_session(
     let watcher = configuration
         .watchers()
         .register_client(client.clone(), connection.peer.ip());
-    let session = Session::new(client, setup.client_version, pushes.clone(), watcher);
+    let routing = configuration.routing.current();
+    let session = Session::new(
+        client,
+        setup.client_version,
+        pushes.clone(),
+        watcher,
+        &routing,
+    );
     let push_id = session.next_push_id();
     // The caller has checked that the connection has no session yet.
     let _ = connection.session.set(session);

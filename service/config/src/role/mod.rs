@@ -355,6 +355,14 @@ impl Running for Configuration {
         Box::pin(async { self.application_connections(query) })
     }
 
+    fn movable_client_count(&self) -> Option<usize> {
+        Some(self.connection_count())
+    }
+
+    fn move_clients(&self, order: diwan_service_role::MoveOrder) -> Task<'_, usize> {
+        Box::pin(async move { self.reset_connections(&order) })
+    }
+
     fn stop(&self) -> Task<'_, ()> {
         Configuration::stop(self);
         // Give the pending reset requests time to reach the clients before the process exits.

@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use diwan_core_auth::Principal;
-use diwan_service_role::{LocalRegistry, NacosConfirmedPush, NacosPeer, Task};
+use diwan_service_role::{LocalRegistry, NacosConfirmedPush, NacosPeer, STARTER_PATH, Task};
 use diwan_wire_nacos::{Code, Failure, Payload};
 use tower::ServiceExt as _;
 
@@ -19,17 +19,17 @@ pub(crate) struct NamingForwarder(pub(crate) Arc<LocalRegistry>);
 
 /// Returns a router that forwards HTTP naming requests to the local registry.
 pub(crate) fn naming_routes(registry: Arc<LocalRegistry>) -> Router {
-    let forward =
-        async |State(registry): State<Arc<LocalRegistry>>, request: Request| match registry
-            .service
-            .get()
-        {
-            Some(registry) => match registry.nacos_routes().oneshot(request).await {
-                Ok(response) => response,
-                Err(never) => match never {},
-            },
-            None => (StatusCode::SERVICE_UNAVAILABLE, NO_REGISTRY_MESSAGE).into_response(),
+    let forward = async |State(registry): State<Arc<LocalRegistry>>, request: Request| {
+        let routes = if request.uri().path().starts_with(STARTER_PATH) {
+            registry.starter_routes.get().cloned()
+        } else {
+            registry.service.get().map(|it| it.nacos_routes())
         };
+        match routes {
+            Some(routes) => routes.oneshot(request).await.into_response(),
+            None => (StatusCode::SERVICE_UNAVAILABLE, NO_REGISTRY_MESSAGE).into_response(),
+        }
+    };
 
     Router::new().fallback(forward).with_state(registry)
 }

@@ -3,17 +3,19 @@
 use axum::http::Method;
 use axum::http::request::Parts;
 use diwan_core_http::server::{DEFAULT_BYTES_MAX, Syntax};
+use diwan_service_role::STARTER_PATH;
 use diwan_wire_nacos::Parameters;
 
 use crate::api;
 
 /// Path prefixes of the requests that are forwarded to the registry.
-pub(super) const NAMING_PATHS: [&str; 5] = [
+pub(super) const NAMING_PATHS: [&str; 6] = [
     "/nacos/v1/ns/",
     "/nacos/v2/ns/",
     "/nacos/v3/client/ns/",
     "/nacos/v3/admin/ns/",
     "/nacos/prometheus",
+    STARTER_PATH,
 ];
 
 /// Maximum body size of a long poll, in bytes. A poll holds its memory for up to a minute, so the
@@ -55,6 +57,7 @@ pub(super) fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
         }
         "/nacos/v3/admin/ai/mcp" | "/nacos/v3/admin/ai/a2a" => api::NACOS_BODY_BYTES_MAX,
         "/nacos/v1/cs/configs/listener" => LISTENER_BYTES_MAX,
+        path if path.starts_with(STARTER_PATH) => return Some((DEFAULT_BYTES_MAX, Syntax::Json)),
         path if path.starts_with("/nacos/") => DEFAULT_BYTES_MAX,
         _ => return None,
     };
@@ -65,7 +68,8 @@ pub(super) fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
 /// Returns true for the changes of operators. Registrations, deregistrations, heartbeats, long polls
 /// and logins are not audited.
 pub(super) fn is_audited(method: &Method, path: &str) -> bool {
-    if !path.starts_with("/nacos/") {
+    // The node audits the starter's drains as requests to the admin API.
+    if !path.starts_with("/nacos/") || path.starts_with(diwan_service_role::STARTER_PATH) {
         return false;
     }
 

@@ -13,6 +13,7 @@ use diwan_wire_registry::{
 use super::access::AuthenticationError;
 use super::compress::AcceptedFormats;
 use super::silence::Liveness;
+use super::spreading::MOVE_GRACE;
 use super::{Client, RegistryContext};
 use crate::state::{
     ConnectionId, DEFAULT_CELL, Publication, RegistId, Rejection, ServiceName, Subscription,
@@ -80,10 +81,21 @@ struct ClientConnection {
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        if self.is_registered.get() {
-            self.shared.clients.borrow_mut().remove(&self.id);
-            self.shared
-                .update_registry(|registry, now| registry.handle_disconnect(self.id, now));
+        if !self.is_registered.get() {
+            return;
+        }
+
+        let client = self.shared.clients.borrow_mut().remove(&self.id);
+        let (shared, id) = (self.shared.clone(), self.id);
+        let disconnect =
+            move || shared.update_registry(|registry, now| registry.handle_disconnect(id, now));
+        if client.is_some_and(|client| client.is_moved) {
+            tokio::task::spawn_local(async move {
+                tokio::time::sleep(MOVE_GRACE).await;
+                disconnect();
+            });
+        } else {
+            disconnect();
         }
     }
 }
@@ -127,6 +139,8 @@ impl Handler for ClientConnection {
                     codec,
                     accepts: AcceptedFormats::default(),
                     liveness: Liveness::default(),
+                    connected: tokio::time::Instant::now(),
+                    is_moved: false,
                 },
             );
             self.shared

@@ -20,6 +20,7 @@ mod registrants;
 mod rollout;
 mod session;
 mod silence;
+mod spreading;
 mod switches;
 
 use std::cell::{Cell, RefCell};
@@ -294,6 +295,9 @@ struct Client {
     /// Optional push formats that the client supports.
     accepts: AcceptedFormats,
     liveness: silence::Liveness,
+    connected: Instant,
+    /// Whether the node has closed the connection to send the client to another node.
+    is_moved: bool,
 }
 
 #[expect(

@@ -13,7 +13,8 @@ use axum::Router;
 use diwan_core_auth::{Login, Principal, RegistryKeys};
 use diwan_core_metrics::Readings;
 use diwan_core_net::ServerOptions;
-use diwan_core_rollout::Rules;
+use diwan_core_rollout::starter::PlacedService;
+use diwan_core_rollout::{Routing, Rules};
 use diwan_service_role::settings::{ConfigError, check_in_range};
 use diwan_service_role::{
     Availability, ClusterView, ConnectionQuery, LogSpec, NacosPeer, Node, OwnInstance, PortKind,
@@ -373,6 +374,10 @@ impl RegistryService for RegistryHttp {
         Box::pin(self.all_instances())
     }
 
+    fn placed_services(&self) -> Task<'_, Option<(Arc<Routing>, Vec<PlacedService>)>> {
+        Box::pin(self.list_placed_services())
+    }
+
     fn register_exclusively(&self, instance: OwnInstance) {
         self.registry.register_exclusively(instance);
     }
@@ -408,6 +413,14 @@ impl Running for RegistryHttp {
 
     fn silent_sockets(&self) -> Task<'_, Vec<String>> {
         Box::pin(self.registry.silent_sockets())
+    }
+
+    fn movable_client_count(&self) -> Option<usize> {
+        Some(self.registry.connections())
+    }
+
+    fn move_clients(&self, order: diwan_service_role::MoveOrder) -> Task<'_, usize> {
+        Box::pin(self.registry.move_clients(order))
     }
 
     fn security_notes(&self) -> Task<'_, Vec<String>> {

@@ -84,7 +84,7 @@ impl<'a> ListedInstance<'a> {
         !(is_zero(edit::WEIGHT) || is_zero(RPC_WEIGHT) && self.is_rpc())
     }
 
-    fn is_rpc(&self) -> bool {
+    pub(super) fn is_rpc(&self) -> bool {
         matches!(self.framework(), Framework::Dubbo | Framework::SofaRpc)
     }
 

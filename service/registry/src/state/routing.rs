@@ -307,6 +307,30 @@ impl Registry {
         }
     }
 
+    /// Returns the services over HTTP that have an instance outside the base, each with the data of
+    /// all its instances.
+    pub fn placed_services(
+        &self,
+    ) -> impl Iterator<Item = (&ServiceName, Vec<(String, Candidate)>)> {
+        let is_placed =
+            |it: &ListedInstance<'_>| !it.is_rpc() && !self.routing.place(it).is_in_base();
+        let ids = self.services.ids().into_iter();
+        let ids = ids.take_while(|_| !self.routing.is_empty());
+        let services = ids.map(|id| &self.services[id]);
+
+        services
+            .filter(move |it| it.has_instance(is_placed))
+            .map(|service| {
+                let entries = service.list_entries(self.controls.offline()).into_iter();
+                let instances = entries.filter_map(|entry| {
+                    let instance = entry.parse(&service.name).filter(|it| !it.is_rpc())?;
+                    let candidate = describe_candidate(&self.routing, &instance);
+                    Some((entry.data?, candidate))
+                });
+                (&*service.name, instances.collect())
+            })
+    }
+
     /// Returns whether a drain waits for the acknowledgements of a service's pushes.
     pub fn awaits_acknowledgements(&self, name: &ServiceName) -> bool {
         let is_awaited = |it: &ListedInstance<'_>| self.routing.awaits_acknowledgements(&it.host());

@@ -22,6 +22,7 @@ pub(super) mod method_call;
 mod names;
 mod own_instances;
 mod persistent;
+mod placements;
 pub(super) mod proxies;
 mod service_metrics;
 pub(super) mod service_settings;

@@ -1,0 +1,59 @@
+//! The messages that a node exchanges with the Spring Boot starter in `clients/java/starter`.
+
+mod lanes;
+mod traffic;
+
+use std::collections::BTreeMap;
+
+use diwan_wire_admin::instances::InstanceConnection;
+use serde::{Deserialize, Serialize};
+
+pub use lanes::{CallerLane, CallerLanes, LanesRequest, Member, PlacedService};
+pub use traffic::{
+    LaneFigures, ReceivedReport, ReportError, ReportTable, ServiceCalls, TrafficReport,
+    newest_reports,
+};
+
+/// An application as its starter describes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Process {
+    pub namespace: String,
+    pub group: String,
+    pub service: String,
+    /// The address that the application registers.
+    pub host: String,
+    pub port: Option<u16>,
+    #[serde(skip_serializing)]
+    pub labels: BTreeMap<String, String>,
+}
+
+impl Process {
+    /// Returns the namespace as the label `namespace` spells it.
+    pub fn namespace_label(&self) -> &str {
+        match self.namespace.trim() {
+            "" => "public",
+            namespace => namespace,
+        }
+    }
+
+    pub fn group_or_default(&self) -> &str {
+        match &*self.group {
+            "" => "DEFAULT_GROUP",
+            group => group,
+        }
+    }
+
+    /// Returns the identity that the application's registration has or will have.
+    fn to_connection(&self) -> InstanceConnection {
+        let mut labels = self.labels.clone();
+        labels.insert("namespace".to_owned(), self.namespace_label().to_owned());
+        labels.insert("service".to_owned(), self.service.clone());
+        InstanceConnection {
+            host: self.host.clone(),
+            port: self.port,
+            labels,
+            ..InstanceConnection::default()
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The routes of the Spring Boot starter. They are on Nacos' port, so that it needs no setting.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::{Extension, Json, Router, middleware};
+use diwan_core_auth::{ItemKind, Items, Principal};
+use diwan_core_clock::unix_ms;
+use diwan_core_rollout::Routing;
+use diwan_core_rollout::starter::{
+    CallerLanes, LanesRequest, PlacedService, Process, ReportError, TrafficReport,
+};
+use diwan_service_role::{Availability, STARTER_PATH};
+use diwan_wire_admin::routes::{Access, Method, Route, rollout};
+use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
+use diwan_wire_admin::{ApiError, Empty, ErrorCode};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::drains::{OwnDrain, drain_instance};
+use crate::admin::Admin;
+use crate::admin::access::authorize_request;
+use crate::audit::audit_admin_requests;
+
+const POLL_LANES: Route = Route {
+    method: Method::Post,
+    path: "/lanes",
+    access: Access::AnyRight,
+    summary: "Wait for a change of the lanes and their members",
+};
+const REPORT_TRAFFIC: Route = Route {
+    method: Method::Post,
+    path: "/traffic",
+    access: Access::Register,
+    summary: "Report an application's calls of the last minute",
+};
+
+const POLL_WAIT_MAX: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause after a snapshot is at least this multiple of its duration, because a snapshot reads
+/// the whole registry.
+const PAUSE_FACTOR: u32 = 10;
+
+#[derive(PartialEq)]
+struct Snapshot {
+    routing: Arc<Routing>,
+    services: Vec<PlacedService>,
+}
+
+/// The snapshot that all long polls share. It is `None` while there is no poll.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    current: watch::Sender<Option<Arc<Snapshot>>>,
+    demand: Notify,
+}
+
+pub(super) fn starter_routes(admin: &Admin) -> Router {
+    let audit = middleware::from_fn_with_state(admin.audit.clone(), audit_admin_requests);
+    let drain = ApiRouter::new(admin.clone())
+        .bind(rollout::DRAIN_INSTANCE, drain_instance)
+        .into_router()
+        .layer((
+            audit,
+            middleware::from_fn(authorize_request),
+            Extension(OwnDrain),
+        ));
+
+    let routes = ApiRouter::new(admin.clone())
+        .bind(POLL_LANES, poll_lanes)
+        .bind(REPORT_TRAFFIC, report_traffic)
+        .into_router();
+    Router::new().nest(STARTER_PATH, routes.merge(drain))
+}
+
+/// Keeps the snapshot current while applications poll.
+pub(super) async fn refresh_snapshots(admin: Admin) {
+    let snapshots = &admin.rollouts.snapshots;
+    let mut changes = admin.routing.watch();
+    loop {
+        if snapshots.current.receiver_count() == 0 {
+            snapshots.current.send_replace(None);
+            snapshots.demand.notified().await;
+        }
+
+        let started = Instant::now();
+        changes.mark_unchanged();
+        let snapshot = match admin.registry.service.get() {
+            Some(registry) if admin.routing.is_loaded() => registry.placed_services().await,
+            _ => None,
+        };
+        let snapshot = snapshot.map(|(routing, services)| Arc::new(Snapshot { routing, services }));
+        snapshots
+            .current
+            .send_if_modified(|current| std::mem::replace(current, snapshot.clone()) != snapshot);
+
+        sleep(started.elapsed() * PAUSE_FACTOR).await;
+        let _ = timeout(SNAPSHOT_INTERVAL, changes.changed()).await;
+    }
+}
+
+fn service_item<'a>(process: &'a Process, name: &'a str) -> Items<'a> {
+    Items {
+        namespace: match process.namespace_label() {
+            "public" => "",
+            namespace => namespace,
+        },
+        group: process.group_or_default(),
+        kind: ItemKind::Service,
+        name,
+    }
+}
+
+async fn poll_lanes(admin: Admin, call: ApiRequest) -> Reply<CallerLanes> {
+    let request: LanesRequest = call.json()?;
+    let process = &request.process;
+    let caller: &Principal = call.extension()?;
+    if caller
+        .read(service_item(process, &process.service))
+        .is_err()
+    {
+        caller.register(service_item(process, &process.service))?;
+    }
+
+    let deadline = Instant::now() + POLL_WAIT_MAX.min(Duration::from_millis(request.wait_ms));
+    let mut snapshots = admin.rollouts.snapshots.current.subscribe();
+    admin.rollouts.snapshots.demand.notify_one();
+    loop {
+        let snapshot = timeout(START_TIMEOUT, snapshots.wait_for(Option::is_some)).await;
+        let snapshot = snapshot.ok().and_then(|it| it.ok()?.clone());
+        let snapshot = snapshot.filter(|_| is_current(&admin)).ok_or_else(|| {
+            ApiError::unavailable("the registry is disabled, still starting or cut off")
+        })?;
+
+        let readable = snapshot.services.iter();
+        let readable = readable.filter(|it| caller.read(service_item(process, &it.name)).is_ok());
+        let lanes = CallerLanes::derive(&snapshot.routing, process, readable);
+        if lanes.version != request.version
+            || timeout_at(deadline, snapshots.changed()).await.is_err()
+        {
+            return Ok(Json(lanes));
+        }
+    }
+}
+
+/// A node that is cut off from the others would keep an aborted lane, so the starter must move on.
+fn is_current(admin: &Admin) -> bool {
+    let availability = admin
+        .view
+        .availability(diwan_service_registry::role::ROLE.logs);
+    availability < Availability::CutOff
+}
+
+async fn report_traffic(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+    let report: TrafficReport = call.json()?;
+    let caller: &Principal = call.extension()?;
+    caller.register(service_item(&report.process, &report.process.service))?;
+
+    let result = admin.rollouts.reports.lock().insert(report, unix_ms());
+    match result {
+        Ok(()) => Ok(Json(Empty {})),
+        Err(error @ ReportError::TooLarge) => Err(ApiError::new(ErrorCode::TooLarge, error)),
+        Err(error @ ReportError::TableFull) => Err(ApiError::unavailable(error)),
+    }
+}

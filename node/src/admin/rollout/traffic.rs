@@ -1,0 +1,150 @@
+//! Collects the lanes' traffic from proxies and applications, and exports it as metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use diwan_core_clock::unix_ms;
+use diwan_core_metrics::Readings;
+use diwan_core_rollout::Routing;
+use diwan_core_rollout::starter::{LaneFigures, ReceivedReport, TrafficReport, newest_reports};
+use diwan_service_role::ConnectionQuery;
+use diwan_storage_runtime::ServiceReply;
+use diwan_wire_admin::ApiError;
+use diwan_wire_admin::instances::InstanceConnection;
+use diwan_wire_admin::lanes::{LATENCY_BOUNDS_MS, LaneState, LaneTraffic, LaneTrafficSummary};
+use diwan_wire_admin::proxies::ProxyStatusList;
+use tokio::time::sleep;
+
+use super::observation::query_other_nodes;
+use super::supervisor::is_supervisor;
+use crate::admin::Admin;
+use crate::admin::reader::read_role_route;
+
+/// Class name of the request for the reports that a node has received.
+const REPORTS_CLASS: &str = "diwan.TrafficReports";
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The last minute's figures from all sources.
+pub(super) struct Traffic {
+    proxies: Vec<LaneTraffic>,
+    reports: Vec<TrafficReport>,
+    /// Whether a proxy or an application applies the entry rules.
+    pub(super) has_gateway: bool,
+}
+
+impl Traffic {
+    pub(super) async fn collect(admin: &Admin) -> Result<Self, ApiError> {
+        let path = "/registry/v1/proxies?limit=100000";
+        let ProxyStatusList { proxies, .. } = read_role_route(admin, "registry", path).await?;
+        let reports = newest_reports(collect_reports(admin).await);
+
+        Ok(Self {
+            has_gateway: !proxies.is_empty() || reports.iter().any(|it| it.is_gateway),
+            proxies: proxies.into_iter().flat_map(|it| it.lanes).collect(),
+            reports,
+        })
+    }
+
+    /// `connections` must include the registrations of the lane's members.
+    pub(super) fn summarize<'a>(
+        &self,
+        routing: &Routing,
+        lane: &str,
+        connections: impl Iterator<Item = &'a InstanceConnection>,
+    ) -> LaneFigures {
+        let members = connections.filter(|connection| {
+            let lanes = routing.lanes_of(*connection);
+            connection.group.is_some() && lanes.iter().any(|it| it.lane.name == lane)
+        });
+        let namespaces = members.filter_map(|it| it.labels.get("namespace").cloned());
+        let namespaces = BTreeSet::from_iter(namespaces);
+        LaneFigures::summarize(lane, &self.proxies, &self.reports, &namespaces)
+    }
+}
+
+pub(super) fn serve_reports(admin: &Admin) {
+    let rollouts = admin.rollouts.clone();
+    let handler = move |_: Bytes, reply: ServiceReply| {
+        let reports = rollouts.reports.lock().current_reports(unix_ms());
+        reply.send(serde_json::to_vec(&reports).unwrap_or_default().into());
+    };
+    admin.node.serve(REPORTS_CLASS, Arc::new(handler));
+}
+
+/// A node that does not respond is skipped, because its applications report to another one.
+async fn collect_reports(admin: &Admin) -> Vec<ReceivedReport> {
+    let responses = query_other_nodes::<Vec<ReceivedReport>>(admin, REPORTS_CLASS).await;
+    let mut reports = admin.rollouts.reports.lock().current_reports(unix_ms());
+    reports.extend(responses.into_iter().flatten().flatten());
+    reports
+}
+
+/// Keeps the figures of the active lanes current on the supervising node.
+pub(super) async fn measure_lanes(admin: Admin) {
+    loop {
+        let figures = measure_active_lanes(&admin).await;
+        *admin.rollouts.figures.lock() = figures.unwrap_or_default();
+        sleep(MEASUREMENT_INTERVAL).await;
+    }
+}
+
+async fn measure_active_lanes(admin: &Admin) -> Option<BTreeMap<String, LaneFigures>> {
+    let routing = admin.routing.current();
+    if routing.rules().lanes.is_empty() || !is_supervisor(admin) {
+        return None;
+    }
+
+    let traffic = Traffic::collect(admin).await.ok()?;
+    let mut registrations = Vec::new();
+    if !traffic.reports.is_empty() {
+        let registry = admin.roles.iter().find(|it| it.role.name == "registry")?;
+        let query = ConnectionQuery::default();
+        registrations = registry.running.get()?.connections(&query).await;
+    }
+
+    let records = routing.rules().lanes.iter();
+    let active = records.filter(|record| record.state == LaneState::Active);
+    let figures = active.map(|record| {
+        let name = &record.lane.name;
+        let figures = traffic.summarize(&routing, name, registrations.iter());
+        (name.clone(), figures)
+    });
+    Some(figures.collect())
+}
+
+pub(crate) fn read_lane_metrics(admin: &Admin, readings: &Readings) {
+    for (lane, figures) in &*admin.rollouts.figures.lock() {
+        add_summary(readings, lane, "diwan_lane", &figures.traffic);
+        add_summary(readings, lane, "diwan_lane_base", &figures.base_traffic);
+        readings.add(
+            "diwan_lane_recent_fallbacks",
+            "Marked calls of the last minute that were sent to the base",
+            &[("lane", lane)],
+            figures.traffic.fallbacks as f64,
+        );
+    }
+}
+
+fn add_summary(readings: &Readings, lane: &str, prefix: &str, traffic: &LaneTrafficSummary) {
+    let add = |name: &str, help: &str, value: f64| {
+        readings.add(&format!("{prefix}_{name}"), help, &[("lane", lane)], value);
+    };
+    let requests = traffic.requests as f64;
+    add("recent_requests", "Calls of the last minute", requests);
+    if traffic.requests == 0 {
+        return;
+    }
+
+    let help = "Share of the last minute's calls that failed";
+    add("error_ratio", help, traffic.errors as f64 / requests);
+
+    // The last bucket has no bound, and a chart cannot show an infinite value.
+    let above_bounds_ms = 2 * LATENCY_BOUNDS_MS[LATENCY_BOUNDS_MS.len() - 1];
+    for (name, bound_ms) in [("p50", traffic.p50_ms), ("p99", traffic.p99_ms)] {
+        let seconds = bound_ms.unwrap_or(above_bounds_ms) as f64 / 1000.0;
+        let help = "Upper bound of a percentile of the last minute's latency";
+        add(&format!("latency_{name}_seconds"), help, seconds);
+    }
+}
