@@ -35,6 +35,8 @@ final class ConnectionLabels {
     static synchronized Identity update(Settings settings) {
         Identity identity = new Identity(settings, announced);
         Map<String, String> labels = identity.labels();
+        labels.put("namespace", Objects.toString(settings.first(Settings.DISCOVERY + "namespace"), "public"));
+        labels.put("service", identity.application);
         labels.put("diwan.address", settings.first(Settings.DISCOVERY + "ip"));
         Integer port = settings.port(Settings.DISCOVERY + "port", "server.port");
         if (port != null && port > 0) {

@@ -82,9 +82,10 @@ class DiwanAutoConfiguration {
     @LoadBalancerClients(defaultConfiguration = BalancerDecorator.ChildConfiguration.class)
     @Lazy(false)
     static class Balancing {
-        Balancing(NodeSession session, ObjectProvider<LoadBalancerCacheManager> caches) {
+        Balancing(NodeSession session, ApplicationContext context) {
             // A cached list would still have a stopped instance when the node no longer withholds it.
-            caches.ifUnique(manager -> {
+            // The manager cannot be injected, because it is not a candidate for autowiring.
+            context.getBeanProvider(LoadBalancerCacheManager.class).ifUnique(manager -> {
                 Cache lists = manager.getCache(CachingServiceInstanceListSupplier.SERVICE_INSTANCE_CACHE_NAME);
                 if (lists != null) {
                     session.setChangeListener(lists::clear);

@@ -54,7 +54,15 @@ final class LocalProcess implements DisposableBean {
         return host == null ? InetAddress.getLocalHost().getHostAddress() : host;
     }
 
-    Map<String, Object> describe(NodeClient client) throws UnknownHostException {
+    Map<String, Object> newLanesRequest(NodeClient client, int waitMs) throws UnknownHostException {
+        Map<String, Object> request = newRequest(client);
+        request.put("version", document.version);
+        request.put("wait_ms", waitMs);
+        return request;
+    }
+
+    /** Returns the body of a request that so far describes only the process. */
+    Map<String, Object> newRequest(NodeClient client) throws UnknownHostException {
         Integer port = settings.port(Settings.DISCOVERY + "port", "local.server.port", "server.port");
         Map<String, Object> process = new LinkedHashMap<>();
         process.put("namespace", client.namespace);
@@ -63,6 +71,9 @@ final class LocalProcess implements DisposableBean {
         process.put("host", host());
         process.put("port", port != null && port > 0 ? port : null);
         process.put("labels", identity.labels());
-        return process;
+
+        Map<String, Object> request = new LinkedHashMap<>();
+        request.put("process", process);
+        return request;
     }
 }

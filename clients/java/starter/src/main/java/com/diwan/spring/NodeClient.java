@@ -23,6 +23,7 @@ import org.springframework.util.StreamUtils;
 /** Sends requests to the starter's API, which each node serves on Nacos' HTTP port. */
 final class NodeClient {
     private static final int CONNECT_TIMEOUT_MS = 700;
+    private static final int MESSAGE_LENGTH_MAX = 200;
     private static final Pattern SERVER = Pattern.compile("(https?://)?(\\[[^]]+]|[^:/?]+)(:[0-9]+)?([/?].*)?");
 
     final List<String> servers = new ArrayList<>();
@@ -97,8 +98,12 @@ final class NodeClient {
             if (isSuccess && response != null) {
                 return response;
             }
-            throw new Rejection(url, status, response == null ? "no JSON object" : response.get("message"));
+            throw new Rejection(url, status, response == null ? abbreviate(text) : response.get("error"));
         }
+    }
+
+    private static String abbreviate(String text) {
+        return text.substring(0, Math.min(text.length(), MESSAGE_LENGTH_MAX)).replaceAll("\\s+", " ");
     }
 
     private static Map<String, Object> parseObject(String text) {

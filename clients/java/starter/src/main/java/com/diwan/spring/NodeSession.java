@@ -1,8 +1,6 @@
 package com.diwan.spring;
 
 import java.io.IOException;
-import java.net.UnknownHostException;
-import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -89,11 +87,8 @@ final class NodeSession implements DisposableBean {
 
     private int poll() {
         try {
-            String version = process.document.version;
-            int waitMs = version.isEmpty() || isFailing ? 0 : POLL_WAIT_MS;
-            Map<String, Object> request = newRequest();
-            request.put("version", version);
-            request.put("wait_ms", waitMs);
+            int waitMs = process.document.version.isEmpty() || isFailing ? 0 : POLL_WAIT_MS;
+            Map<String, Object> request = process.newLanesRequest(client, waitMs);
 
             LaneDocument document = new LaneDocument(client.post("/lanes", request, waitMs + RESPONSE_TIMEOUT_MS));
             respondedNs = System.nanoTime();
@@ -127,7 +122,7 @@ final class NodeSession implements DisposableBean {
             Set<String> lanes = process.document.lanes.keySet();
             List<Object> calls = process.traffic.report(lanes, System.nanoTime());
             if (!lanes.isEmpty()) {
-                Map<String, Object> request = newRequest();
+                Map<String, Object> request = process.newRequest(client);
                 request.put("is_gateway", isGateway);
                 request.put("calls", calls);
                 client.post("/traffic", request, RESPONSE_TIMEOUT_MS);
@@ -144,11 +139,5 @@ final class NodeSession implements DisposableBean {
             hasRecentChange.set(true);
             changeListener.run();
         }
-    }
-
-    private Map<String, Object> newRequest() throws UnknownHostException {
-        Map<String, Object> request = new LinkedHashMap<>();
-        request.put("process", process.describe(client));
-        return request;
     }
 }

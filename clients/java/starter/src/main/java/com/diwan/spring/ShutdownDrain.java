@@ -4,6 +4,7 @@ import java.net.URLEncoder;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.Map;
+import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
@@ -19,7 +20,8 @@ import org.springframework.core.PriorityOrdered;
 final class ShutdownDrain implements ApplicationListener<ContextClosedEvent>, PriorityOrdered {
     private static final Log LOG = LogFactory.getLog(ShutdownDrain.class);
     private static final String DUBBO_HOOK_PROPERTY = "dubbo.shutdownHook.listenIgnore";
-    private static final int RESPONSE_TIMEOUT_MS = 2000;
+    private static final int PROBE_TIMEOUT_MS = 2000;
+    private static final int RESPONSE_TIMEOUT_MS = 10_000;
     private static final int POLL_PAUSE_MS = 500;
 
     private final ApplicationContext context;
@@ -69,7 +71,7 @@ final class ShutdownDrain implements ApplicationListener<ContextClosedEvent>, Pr
         } catch (ExecutionException failure) {
             LOG.warn("Stopping without a finished drain: " + failure.getCause().getMessage());
         } catch (TimeoutException silence) {
-            LOG.warn("Stopping without a finished drain: no node responded within " + RESPONSE_TIMEOUT_MS + " ms");
+            LOG.warn("Stopping without a finished drain: no node has responded in time");
         } catch (InterruptedException interruption) {
             Thread.currentThread().interrupt();
         }
@@ -97,20 +99,27 @@ final class ShutdownDrain implements ApplicationListener<ContextClosedEvent>, Pr
         }
     }
 
-    /** Sends the request from another thread, because no timeout of a socket covers a name lookup. */
+    /** Probes first, because a busy cluster may need longer for a drain than a hanging node may delay the stop. */
     private Map<String, Object> requestDrain() throws ExecutionException, TimeoutException, InterruptedException {
-        FutureTask<Map<String, Object>> request = new FutureTask<>(() -> {
+        // If one of several nodes hangs, the next one needs a part of the time.
+        int nodeTimeoutMs = client.servers.size() == 1 ? PROBE_TIMEOUT_MS : PROBE_TIMEOUT_MS * 2 / 3;
+        await(PROBE_TIMEOUT_MS, () -> client.post("/lanes", process.newLanesRequest(client, 0), nodeTimeoutMs));
+
+        return await(RESPONSE_TIMEOUT_MS, () -> {
             String instance = URLEncoder.encode(process.identity.name + "@" + process.host(), "UTF-8");
             String query = cacheTime == null ? "" : "?cache_ms=" + cacheTime.toMillis();
             String path = "/instances/" + instance.replace("+", "%20") + "/drain" + query;
-            // If one of several nodes hangs, the next one needs a part of the time.
-            int timeoutMs = client.servers.size() == 1 ? RESPONSE_TIMEOUT_MS : RESPONSE_TIMEOUT_MS * 2 / 3;
-            return client.post(path, Collections.emptyMap(), timeoutMs);
+            return client.post(path, Collections.emptyMap(), RESPONSE_TIMEOUT_MS);
         });
+    }
 
-        Thread sender = new Thread(request, "diwan-drain");
+    /** Sends a request from another thread, because no timeout of a socket covers a name lookup. */
+    private static <T> T await(int timeoutMs, Callable<T> request)
+            throws ExecutionException, TimeoutException, InterruptedException {
+        FutureTask<T> response = new FutureTask<>(request);
+        Thread sender = new Thread(response, "diwan-drain");
         sender.setDaemon(true);
         sender.start();
-        return request.get(RESPONSE_TIMEOUT_MS, TimeUnit.MILLISECONDS);
+        return response.get(timeoutMs, TimeUnit.MILLISECONDS);
     }
 }

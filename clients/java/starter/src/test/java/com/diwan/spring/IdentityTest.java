@@ -46,7 +46,8 @@ class IdentityTest {
                 "diwan.labels.list=a,b=c", "spring.cloud.nacos.discovery.metadata.version=v2",
                 "spring.cloud.nacos.discovery.ip=10.0.0.7"));
 
-        assertEquals("diwan.address=10.0.0.7,diwan.instance=order-81,diwan.ports=81,team=own,version=v2",
+        assertEquals("diwan.address=10.0.0.7,diwan.instance=order-81,diwan.ports=81,"
+                + "namespace=public,service=order,team=own,version=v2",
                 System.getProperty(ConnectionLabels.PROPERTY).replaceFirst("diwan.process=[0-9a-f]{32},", ""));
     }
 

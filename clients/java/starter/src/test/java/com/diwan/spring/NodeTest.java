@@ -1,6 +1,7 @@
 package com.diwan.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertTimeout;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -16,6 +17,8 @@ import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -87,7 +90,8 @@ class NodeTest {
 
     @Test
     void theLastInstanceStopsAfterOneRequestAndAChildContextSendsNone() {
-        NodeClient client = client(respond(409, "{\"message\":\"the last instance\"}"));
+        NodeClient client = client(respond(409, "{\"error\":\"the last instance\"}"));
+        acceptProbes();
         close(client, new GenericApplicationContext());
         assertTrue(requests.isEmpty());
 
@@ -97,8 +101,29 @@ class NodeTest {
 
     @Test
     void anEndlessDrainEndsAtTheTimeout() {
+        acceptProbes();
         close(client(respond(200, "{\"state\":\"draining\"}")), context);
         assertTrue(requests.size() > 1);
+    }
+
+    @Test
+    void aSlowDrainOnAResponsiveNodeIsAwaited() {
+        acceptProbes();
+        server.createContext("/", exchange -> {
+            LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(3));
+            requests.add("finished");
+            exchange.close();
+        });
+        close(client(server.getAddress().getPort()), context);
+        assertFalse(requests.isEmpty());
+    }
+
+    private void acceptProbes() {
+        server.createContext("/nacos/diwan/v1/lanes", exchange -> {
+            exchange.sendResponseHeaders(200, 2);
+            exchange.getResponseBody().write(new byte[] {'{', '}'});
+            exchange.close();
+        });
     }
 
     private void close(NodeClient client, ApplicationContext closed) {
