@@ -349,3 +349,25 @@ fn a_process_id_distinguishes_a_restart_from_a_reconnection() {
         }
     }
 }
+
+#[test]
+fn a_socket_that_outlasts_the_others_for_a_moment_is_no_restart() {
+    use DrainPhase::{Draining, Stopped, WarmingUp};
+    let mut drain = start_drain(&["a/1", "a/2"].map(registered_over));
+
+    for (now_ms, serving, sockets, expected) in [
+        // The node fails, and the process's two clients reconnect one after the other.
+        (1_000, "b", &["b/1"][..], Draining),
+        (2_000, "b", &["b/1", "b/2"], Draining),
+        // The process is killed.
+        (3_000, "b", &["b/2"], Stopped),
+        (6_000, "b", &["b/2"], Stopped),
+        (9_000, "b", &[], Stopped),
+        (10_000, "b", &["b/3"], WarmingUp),
+    ] {
+        let connections = Vec::from_iter(sockets.iter().map(|it| registered_over(it)));
+        let observation = observe_nodes(serving, &connections);
+        drain = drain.advance(&observation, now_ms).unwrap();
+        assert_eq!(drain.phase, expected, "{now_ms}");
+    }
+}

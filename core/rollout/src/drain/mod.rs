@@ -35,6 +35,9 @@ const DUBBO_CACHE_MS: u64 = 5_000 + SOFARPC_CACHE_MS;
 const SILENT_NODE_WAIT_MS: u64 = 15_000;
 /// Time after which the drain of an instance that has not restarted is forgotten.
 const STOPPED_RETENTION_MS: u64 = 3_600_000;
+/// Time after which an untracked socket that outlasts the process must belong to a new process.
+/// The registry reports the socket of a Nacos client for 4 s after it has closed.
+const UNTRACKED_SOCKET_WAIT_MS: u64 = 6_000;
 const WARM_UP_STEP_PERCENT: u64 = 10;
 const SOCKETS_MAX: usize = 8;
 /// Takes the place of a socket that a node has closed. It belongs to no node, so it stays unknown.
@@ -89,6 +92,8 @@ pub struct Drain {
     /// `None` if the instance had no registration.
     keepalive: Option<Keepalive>,
     sockets: BTreeSet<String>,
+    /// Whether other sockets were open while the process ran. It may have reconnected over them.
+    has_untracked_sockets: bool,
     /// The ID of the drained process, if it has one.
     process: Option<String>,
 }
@@ -277,11 +282,20 @@ impl Drain {
                 let is_hidden = self
                     .waits_until_hidden(&connections, observation, now_ms)
                     .is_empty();
+                let sockets = self.current_sockets(&connections, observation);
                 Some(Self {
                     hidden_ms: self.hidden_ms.or(is_hidden.then_some(now_ms)),
-                    sockets: self.current_sockets(&connections, observation),
+                    has_untracked_sockets: !self.open_sockets(&connections).is_subset(&sockets),
+                    sockets,
                     ..self.clone()
                 })
+            }
+            DrainPhase::Stopped
+                if self.has_untracked_sockets
+                    && !has_restarted
+                    && elapsed_ms < UNTRACKED_SOCKET_WAIT_MS =>
+            {
+                Some(self.clone())
             }
             DrainPhase::Stopped
                 if (self.is_held || is_same_process && !has_restarted)
