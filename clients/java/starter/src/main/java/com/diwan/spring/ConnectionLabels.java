@@ -54,7 +54,11 @@ final class ConnectionLabels {
 
     /** Like {@link #update}, when a client is about to connect. Later identities then keep the name. */
     static synchronized void announce(Settings settings) {
-        announced = update(settings);
+        // A refresh loads the properties again, and must not rename the running process.
+        LocalProcess running = LocalProcess.current();
+        if (running == null || !running.identity.application.equals(new Identity(settings, null).application)) {
+            announced = update(settings);
+        }
     }
 
     /** Forgets the announced name when an application has its final one, because a JVM can run several. */

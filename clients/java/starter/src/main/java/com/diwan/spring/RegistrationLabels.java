@@ -15,7 +15,9 @@ final class RegistrationLabels implements ApplicationContextInitializer<Configur
     public void initialize(ConfigurableApplicationContext context) {
         ConfigurableEnvironment environment = context.getEnvironment();
         Settings settings = new Settings(environment);
-        if (Settings.isBootstrap(environment) || !settings.isOn("diwan.enabled")) {
+        // With bootstrap.yml, a refresh starts a temporary application and copies its property sources.
+        boolean isRefresh = environment.getPropertySources().contains("refreshArgs");
+        if (isRefresh || Settings.isBootstrap(environment) || !settings.isOn("diwan.enabled")) {
             return;
         }
 

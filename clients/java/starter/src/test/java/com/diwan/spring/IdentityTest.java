@@ -39,6 +39,16 @@ class IdentityTest {
     }
 
     @Test
+    void aRefreshDoesNotRenameTheRunningProcess() {
+        ConnectionLabels.finish(Fixtures.settings(ORDER));
+        LocalProcess running = new LocalProcess(Fixtures.settings(ORDER));
+        ConnectionLabels.announce(Fixtures.settings(ORDER, "server.port=81"));
+        running.destroy();
+
+        assertTrue(System.getProperty(ConnectionLabels.PROPERTY).contains("diwan.instance=order-8080"));
+    }
+
+    @Test
     void theConnectionHasValidLabelsAndTheUsersOwn() {
         System.setProperty(ConnectionLabels.PROPERTY, "team=own");
         ConnectionLabels.finish(Fixtures.settings(ORDER, "diwan.labels.earlier=run"));

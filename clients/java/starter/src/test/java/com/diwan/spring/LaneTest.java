@@ -4,8 +4,11 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import jakarta.servlet.http.HttpServletRequest;
 import java.io.IOException;
+import java.lang.reflect.Proxy;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.concurrent.Callable;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
@@ -35,6 +38,20 @@ class LaneTest {
         assertNull(executor.submit(Lane::current).get());
         assertEquals(2, decorations.get());
         executor.shutdown();
+    }
+
+    @Test
+    void aServletGatewayRemovesTheMark() throws Exception {
+        Object request = Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {HttpServletRequest.class},
+                (proxy, method, arguments) -> method.getName().equals("getHeader")
+                        ? "v2" : Collections.enumeration(Arrays.asList("X-Diwan-Lane", "Host")));
+
+        new JakartaMarkFilter(true).doFilter((HttpServletRequest) request, null, (filtered, response) -> {
+            HttpServletRequest unmarked = (HttpServletRequest) filtered;
+            assertNull(Lane.current());
+            assertNull(unmarked.getHeader("X-DIWAN-LANE"));
+            assertEquals(Collections.singletonList("Host"), Collections.list(unmarked.getHeaderNames()));
+        });
     }
 
     @Test
