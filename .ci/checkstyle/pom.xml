@@ -18,11 +18,14 @@
         <configuration>
           <configLocation>${project.basedir}/rules.xml</configLocation>
           <sourceDirectories>
+            <directory>${project.basedir}/../../bench/starter/src</directory>
             <directory>${project.basedir}/../../clients/java/src</directory>
+            <directory>${project.basedir}/../../clients/java/starter/src</directory>
             <directory>${project.basedir}/../../interop/junit/src</directory>
             <directory>${project.basedir}/../../interop/lanes/application/src</directory>
             <directory>${project.basedir}/../../interop/nacos3/clients/src</directory>
             <directory>${project.basedir}/../../interop/nacos3/server/src</directory>
+            <directory>${project.basedir}/../../interop/starter/application/src</directory>
             <directory>${project.basedir}/../../examples/spring-shop/order/src</directory>
           </sourceDirectories>
           <includes>**/com/diwan/**/*.java,**/UnpaidOrder*.java,**/PaymentDeadline.java,test/**/*.java</includes>

@@ -25,6 +25,7 @@ LANE_STOCK = 424242
 
 class DistributedShop(Shop):
     database_ip = ROUTER_IP
+    first_instances: tuple[str, ...] = ("stock-1", "stock-2", "account-1", "account-2", "order")
 
     def __init__(self, diwan: str, work: Path) -> None:
         super().__init__(diwan, work)
@@ -50,10 +51,9 @@ class DistributedShop(Shop):
         self.diwan("mq", "topic", "put", "payment-due", "--queues", 4)
         self.spawn("mesh", [self.binary, "mesh", "--node", ",".join(self.addresses(8848)), "--group", "shop", "--name", "entry"])
 
-        services = ["stock-1", "stock-2", "account-1", "account-2", "order"]
-        for process in services:
+        for process in self.first_instances:
             self.start_instance(process)
-        for process in services:
+        for process in self.first_instances:
             self.wait_for_instance(process)
         self.wait("an order reaches all services", lambda: self.order("bob", 1)[0] == 402)
 
