@@ -146,8 +146,9 @@ def _compare_warnings(observation: Observation, lane: Lane, warnings: list[str])
     if model.is_behind_nat and any(member.service == "front" for member in members) and not is_warned("SOFA"):
         yield Disagreement("a member's SOFARPC calls go to the base without a warning", lane.name, f"the warnings are {warnings}")
 
-    is_base_empty = bool(model.pool("back", lane.name)) and not _providers(observation.reached([Route("front-1", "spring")]))
-    if is_warned("the base has no instance") != is_base_empty:
+    # While all members are drained too, the warning is true but not required.
+    is_base_empty = not _providers(observation.reached([Route("front-1", "spring")]))
+    if is_warned("the base has no instance") != is_base_empty and (model.pool("back", lane.name) or not is_base_empty):
         yield Disagreement("a lane's status is wrong about the base's instances", lane.name, f"the warnings are {warnings}")
 
 

@@ -8,7 +8,7 @@ use diwan_wire_admin::instances::InstanceConnection;
 /// The label that names a process. It is required where several processes share an address.
 pub const INSTANCE_LABEL: &str = "diwan.instance";
 /// The label with an ID that changes when the process restarts.
-pub(crate) const PROCESS_LABEL: &str = "diwan.process";
+pub const PROCESS_LABEL: &str = "diwan.process";
 /// The label with the address that a configuration client's process registers.
 pub const ADDRESS_LABEL: &str = "diwan.address";
 /// The label with the further ports of a named process, separated by commas.

@@ -25,7 +25,8 @@ pub use drain::{
 };
 pub use identity::{
     ADDRESS_LABEL, APPLICATION_LABEL, BASE_LANE, FRAMEWORK_LABEL, Framework, INSTANCE_LABEL,
-    Identity, LANE_HEADER, LANE_LABEL, PORTS_LABEL, ROUTES_LANES_LABEL, ZONE_LABEL, normalize_host,
+    Identity, LANE_HEADER, LANE_LABEL, PORTS_LABEL, PROCESS_LABEL, ROUTES_LANES_LABEL, ZONE_LABEL,
+    normalize_host,
 };
 pub use join::{InstanceName, join_instances};
 pub use routing::{Placement, Routing};

@@ -35,6 +35,7 @@ pub enum LaneProblemKind {
     ConditionWithoutData,
     InvalidCondition,
     IgnoredNamespace,
+    DeniedCaller,
     OnlyFallbacks,
     /// A kind from a newer release. Servers never send this value.
     #[default]
@@ -86,7 +87,8 @@ impl fmt::Display for LaneProblem {
                  selector matches its client there"
             }
             Kind::NoConfigurationClient => {
-                "{} has no connected configuration client, so it may lack the lane's configuration"
+                "{} has no connected configuration client with its address or name, so it may lack \
+                 the lane's configuration"
             }
             Kind::MissingJob => "the job {} does not exist",
             Kind::NoGateway => {
@@ -97,6 +99,9 @@ impl fmt::Display for LaneProblem {
             Kind::InvalidCondition => "the abort condition cannot be evaluated: {}{detail}",
             Kind::IgnoredNamespace => {
                 "the figures omit the calls from the namespace {}, which has no member"
+            }
+            Kind::DeniedCaller => {
+                "the figures omit the calls from {}, because its account may not register it"
             }
             Kind::OnlyFallbacks => "no request has reached a member; {} fell back to the base",
             Kind::Unknown => "{} {detail}",

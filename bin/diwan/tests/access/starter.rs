@@ -31,7 +31,7 @@ fn post(node: &LoginNode, user: &str, path: &str, body: &Value) -> (u16, Value) 
 
 async fn register_stock(node: &LoginNode, ip: &str, version: &str) -> NacosClient {
     let client = NacosClient::connect(node, "app").await;
-    let metadata = json!({ "version": version, "diwan.instance": "stock" });
+    let metadata = json!({ "version": version, "diwan.instance": "stock", "diwan.process": ip });
     let request = json!({
         "namespace": "prod", "groupName": "DEFAULT_GROUP", "serviceName": "stock",
         "type": "registerInstance", "instance": { "ip": ip, "port": 80, "metadata": metadata },
@@ -74,14 +74,16 @@ async fn a_poll_follows_the_members_that_the_account_may_read() {
     assert_eq!(lanes["lanes"][0]["members"]["stock"][0]["ip"], "10.0.0.2");
     assert_eq!(lanes["withheld"], json!({ "stock": ["10.0.0.2:80"] }));
 
-    for (user, query, status) in [
-        ("reader", "", 403),
-        ("other", "", 403),
-        ("app", "hold=true", 400),
-        ("app", "", 200),
+    for (user, query, process, status) in [
+        ("reader", "", "10.0.0.2", 403),
+        ("other", "", "10.0.0.2", 403),
+        ("app", "hold=true", "10.0.0.2", 400),
+        ("app", "", "a task with the same name", 409),
+        ("app", "", "10.0.0.2", 200),
     ] {
+        let body = json!({ "process": { "labels": { "diwan.process": process } } });
         let path = format!("instances/stock@10.0.0.2/drain?{query}");
-        assert_eq!(post(&node, user, &path, &json!({})).0, status, "{user}");
+        assert_eq!(post(&node, user, &path, &body).0, status, "{user}");
     }
     assert_eq!(wait_for_change()["lanes"][0]["members"], json!({}));
 }
@@ -100,20 +102,23 @@ async fn only_the_figures_of_the_members_namespace_abort_a_lane() {
         let body = json!({ "process": process_in(namespace), "calls": calls });
         post(&node, user, "traffic", &body).0
     };
-    assert_eq!(
-        ["reader", "other"].map(|it| report(it, "prod", 9)),
-        [403; 2]
-    );
 
     let status_after = |errors| {
         let codes = [report("other", "test", 10), report("app", "prod", errors)];
         assert_eq!(codes, [200; 2]);
+        let denied = ["reader", "other"].map(|it| report(it, "prod", 9));
+        assert_eq!(denied, [403; 2]);
         node.server.get("/lanes/blue")
     };
     let status = status_after(1);
     assert_eq!(status["traffic"]["errors"], 1);
-    let ignored = json!({ "kind": "ignored_namespace", "subject": "test", "detail": "" });
-    assert!(status["problems"].as_array().unwrap().contains(&ignored));
+    for (kind, subject) in [("ignored_namespace", "test"), ("denied_caller", "order")] {
+        let problem = json!({ "kind": kind, "subject": subject, "detail": "" });
+        assert!(
+            status["problems"].as_array().unwrap().contains(&problem),
+            "{status}"
+        );
+    }
 
     eventually_value(|| status_after(9), |it| it["record"]["state"] == "aborted");
 }

@@ -145,6 +145,7 @@ impl Drain {
             Some(_) => Keepalive::Connection,
             None => Keepalive::Heartbeats,
         });
+        let process = process_ids(&connections).next();
         let cache_ms = registrations.map(|it| default_cache_ms(it)).max();
 
         let mut drain = Self {
@@ -169,7 +170,8 @@ impl Drain {
             cache_ms: options.cache_ms.or(cache_ms).unwrap_or(0),
             warm_up_ms: options.warm_up_ms.unwrap_or(0),
             keepalive: keepalive.max(),
-            process: process_ids(&connections).next().cloned(),
+            // The registrations of a killed predecessor may still be listed.
+            process: process.filter(|id| process_ids(&connections).all(|other| other == *id)).cloned(),
             ..Self::default()
         };
         drain.sockets = drain.current_sockets(&connections, &Observation::default());

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use diwan_wire_admin::instances::InstanceConnection;
 use serde::{Deserialize, Serialize};
 
+use crate::PROCESS_LABEL;
 pub use lanes::{CallerLane, CallerLanes, LanesRequest, Member, PlacedService};
 pub use traffic::{
     LaneFigures, ReceivedReport, ReportError, ReportTable, ServiceCalls, TrafficReport,
@@ -24,11 +25,15 @@ pub struct Process {
     /// The address that the application registers.
     pub host: String,
     pub port: Option<u16>,
-    #[serde(skip_serializing)]
     pub labels: BTreeMap<String, String>,
 }
 
 impl Process {
+    /// Returns the ID that changes when the process restarts. It is empty if the process has none.
+    pub fn id(&self) -> &str {
+        self.labels.get(PROCESS_LABEL).map_or("", |id| id)
+    }
+
     /// Returns the namespace as the label `namespace` spells it.
     pub fn namespace_label(&self) -> &str {
         match self.namespace.trim() {

@@ -7,7 +7,7 @@ use diwan_wire_admin::lanes::{LATENCY_BOUNDS_MS, LaneTraffic, LaneTrafficSummary
 use serde::{Deserialize, Serialize};
 
 use super::Process;
-use crate::BASE_LANE;
+use crate::{BASE_LANE, PROCESS_LABEL};
 
 /// The age at which a report is forgotten. An application reports every 5 s.
 const REPORT_LIFETIME_MS: u64 = 15_000;
@@ -33,6 +33,8 @@ pub struct TrafficReport {
     /// Whether the application applies the entry rules.
     pub is_gateway: bool,
     pub calls: Vec<ServiceCalls>,
+    /// Whether the node has removed the calls, because the account may not report them.
+    pub is_denied: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,17 +55,19 @@ pub enum ReportError {
     TableFull,
 }
 
-/// The fields of a [`Process`] that distinguish it from the others.
-type ProcessKey = ([String; 4], Option<u16>);
+/// The fields that distinguish a report's sender from the others.
+type ProcessKey = ([String; 5], bool);
 
-fn process_key(process: &Process) -> ProcessKey {
+fn process_key(report: &TrafficReport) -> ProcessKey {
+    let process = &report.process;
     let names = [
         process.namespace_label(),
         process.group_or_default(),
         &process.service,
         &process.host,
+        process.id(),
     ];
-    (names.map(str::to_owned), process.port)
+    (names.map(str::to_owned), report.is_denied)
 }
 
 /// The latest report of each application that reports to this node, with its time of arrival.
@@ -72,7 +76,7 @@ pub struct ReportTable(BTreeMap<ProcessKey, (u64, TrafficReport)>);
 
 impl ReportTable {
     pub fn insert(&mut self, mut report: TrafficReport, now_ms: u64) -> Result<(), ReportError> {
-        let key = process_key(&report.process);
+        let key = process_key(&report);
         let calls = report.calls.iter();
         let names = calls.clone().flat_map(|it| [&it.service, &it.traffic.lane]);
         if report.calls.len() > REPORT_CALLS_MAX
@@ -91,11 +95,12 @@ impl ReportTable {
             return Err(ReportError::TableFull);
         }
 
-        report.process = Process {
-            namespace: key.0[0].clone(),
-            labels: BTreeMap::new(),
-            ..report.process
-        };
+        // Only the fields of the key have a limited size.
+        report.process.namespace.clone_from(&key.0[0]);
+        report
+            .process
+            .labels
+            .retain(|name, _| name == PROCESS_LABEL);
         self.0.insert(key, (now_ms, report));
         Ok(())
     }
@@ -119,7 +124,7 @@ impl ReportTable {
 pub fn newest_reports(mut received: Vec<ReceivedReport>) -> Vec<TrafficReport> {
     received.sort_by_key(|it| Reverse(it.age_ms));
     let reports = received.into_iter().map(|it| it.report);
-    let by_process = BTreeMap::from_iter(reports.map(|it| (process_key(&it.process), it)));
+    let by_process = BTreeMap::from_iter(reports.map(|it| (process_key(&it), it)));
     by_process.into_values().collect()
 }
 
@@ -130,6 +135,8 @@ pub struct LaneFigures {
     pub base_traffic: LaneTrafficSummary,
     /// The namespaces whose calls to members are not counted.
     pub ignored_namespaces: BTreeSet<String>,
+    /// The applications whose accounts may not report their calls.
+    pub denied_callers: BTreeSet<String>,
 }
 
 impl LaneFigures {
@@ -157,7 +164,9 @@ impl LaneFigures {
             .clone()
             .filter(|it| services.is_empty() || services.contains(&it.service));
 
+        let denied = counted.iter().filter(|report| report.is_denied);
         Self {
+            denied_callers: denied.map(|it| it.process.service.clone()).collect(),
             traffic: add_traffic(lane, calls.map(|it| &it.traffic).chain(proxies)),
             base_traffic: add_traffic(BASE_LANE, compared.map(|it| &it.traffic).chain(proxies)),
             ignored_namespaces: ignored

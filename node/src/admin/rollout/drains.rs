@@ -8,7 +8,8 @@ use axum::Json;
 use diwan_core_auth::{ItemKind, Items, Principal, Role};
 use diwan_core_clock::unix_ms;
 use diwan_core_rollout::{
-    Drain, DrainPhase, InstanceName, Observation, Routing, RuleError, Rules, registered_elsewhere,
+    Drain, DrainPhase, InstanceName, Observation, PROCESS_LABEL, Routing, RuleError, Rules,
+    registered_elsewhere,
 };
 use diwan_wire_admin::instances::{
     AppInstance, ConnectionKind, DrainQuery, DrainState, DrainStatus, InstanceConnection,
@@ -32,36 +33,56 @@ const DURATION_MS_MAX: u64 = 3_600_000;
 /// Maximum time for which a new drain waits until all nodes have applied the earlier ones.
 const LAG_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Marks a request from the starter. Nacos' port may have no login, so its callers never have more
-/// rights than an application's own account.
 #[derive(Clone, Copy)]
-pub(super) struct OwnDrain;
-
-#[derive(Clone, Copy)]
-struct Caller<'a> {
-    principal: &'a Principal,
-    is_operator: bool,
+pub(super) struct Caller<'a> {
+    pub(super) principal: &'a Principal,
+    /// The ID of a process that drains itself through Nacos' port. That port may have no login, so
+    /// such a caller never has more rights than an application's own account.
+    pub(super) own_process: Option<&'a str>,
 }
 
 impl<'a> Caller<'a> {
     fn from_request(call: &'a ApiRequest) -> Result<Self, ApiError> {
-        let principal: &Principal = call.extension()?;
         Ok(Self {
-            principal,
-            is_operator: principal.require(Role::Operator).is_ok()
-                && call.extension::<OwnDrain>().is_err(),
+            principal: call.extension()?,
+            own_process: None,
         })
     }
 
-    fn operator_needed_error(self) -> ApiError {
-        match self.principal.require(Role::Operator) {
-            Err(denied) => denied.into(),
-            Ok(_) => ApiError::invalid("an instance without a registration cannot drain itself"),
+    fn require_operator(self) -> Result<(), ApiError> {
+        if self.own_process.is_some() {
+            return Err(ApiError::invalid(
+                "a process without a registration needs no drain",
+            ));
         }
+        self.principal.require(Role::Operator)?;
+        Ok(())
+    }
+
+    /// A task that is started from a server's JAR has the server's name and address.
+    fn check_own_process(self, instance: &AppInstance) -> Result<(), ApiError> {
+        let connections = instance.connections.iter();
+        let mut ids = connections
+            .filter(|it| it.kind == ConnectionKind::Registration)
+            .filter_map(|it| it.labels.get(PROCESS_LABEL));
+        if self.own_process.is_none_or(|own| ids.any(|id| id == own)) {
+            return Ok(());
+        }
+
+        let message = format!("this process has no registration as {}", instance.id);
+        Err(ApiError::new(ErrorCode::Conflict, message))
     }
 }
 
 pub(super) async fn drain_instance(admin: Admin, call: ApiRequest) -> Reply<DrainStatus> {
+    drain_as(&admin, &call, Caller::from_request(&call)?).await
+}
+
+pub(super) async fn drain_as(
+    admin: &Admin,
+    call: &ApiRequest,
+    caller: Caller<'_>,
+) -> Reply<DrainStatus> {
     let options = call.query::<DrainQuery>()?;
     if options
         .wait_ms
@@ -73,7 +94,7 @@ pub(super) async fn drain_instance(admin: Admin, call: ApiRequest) -> Reply<Drai
             "the wait, the cache time and the warm-up can be at most 1 h",
         ));
     }
-    if options.hold && call.extension::<OwnDrain>().is_ok() {
+    if options.hold && caller.own_process.is_some() {
         return Err(ApiError::invalid("only the admin API can hold a drain"));
     }
     let deadline = options
@@ -81,12 +102,10 @@ pub(super) async fn drain_instance(admin: Admin, call: ApiRequest) -> Reply<Drai
         .map(|ms| Instant::now() + Duration::from_millis(ms));
 
     let name = InstanceName::parse(call.path_parameter("id"));
-    let (drain, observation) =
-        start_drain(&admin, Caller::from_request(&call)?, &name, &options).await?;
-    tracing::info!(instance = drain.id(), "draining an instance");
+    let (drain, observation) = start_drain(admin, caller, &name, &options).await?;
 
     match deadline {
-        Some(deadline) => wait_until_drained(&admin, &drain, deadline).await.map(Json),
+        Some(deadline) => wait_until_drained(admin, &drain, deadline).await.map(Json),
         None => Ok(Json(drain.status(&observation, unix_ms()))),
     }
 }
@@ -109,6 +128,7 @@ async fn start_drain(
 
         let mut rules = Rules::clone(routing.rules());
         if !rules.drains.contains(&drain) {
+            tracing::info!(instance = drain.id(), "draining an instance");
             rules.add_drain(drain.clone()).map_err(rule_error)?;
         }
         if store_rules(admin, &routing, &rules).await? {
@@ -154,6 +174,7 @@ fn plan_drain(
         instance.ambiguity = None;
     }
     let namespaces = authorize_drain(caller, &instance.connections, options.hold)?;
+    caller.check_own_process(&instance)?;
 
     // Repeating the request must not restart the wait for the callers' caches.
     let mut drains = routing.rules().drains.iter();
@@ -177,7 +198,7 @@ fn plan_drain(
     drain.namespaces = namespaces;
     match shared_port {
         Some(port) => drain.limit_to_port(port),
-        None if caller.is_operator => drain.join_source(observation),
+        None if caller.require_operator().is_ok() => drain.join_source(observation),
         None => {}
     }
     Ok(drain)
@@ -193,9 +214,9 @@ fn authorize_drain(
     connections: &[InstanceConnection],
     is_held: bool,
 ) -> Result<BTreeSet<String>, ApiError> {
-    if caller.is_operator {
+    let Err(denied) = caller.require_operator() else {
         return Ok(BTreeSet::new());
-    }
+    };
 
     let mut namespaces = BTreeSet::new();
     let mut is_at_own_address = true;
@@ -220,7 +241,7 @@ fn authorize_drain(
     }
 
     match (namespaces.is_empty(), is_at_own_address) {
-        (true, _) => Err(caller.operator_needed_error()),
+        (true, _) => Err(denied),
         (false, true) => Ok(BTreeSet::new()),
         (false, false) => Ok(namespaces),
     }
@@ -331,7 +352,7 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
         }
     };
     let caller = Caller::from_request(&call)?;
-    if !caller.is_operator {
+    if let Err(denied) = caller.require_operator() {
         let observation = observe_host(&admin, &routing, &drain.host)
             .await
             .observation;
@@ -341,7 +362,7 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
             drain.is_held,
         )?;
         if !limit.is_empty() && limit != drain.namespaces {
-            return Err(caller.operator_needed_error());
+            return Err(denied);
         }
     }
 

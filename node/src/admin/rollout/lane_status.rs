@@ -70,6 +70,8 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
     let figures = traffic.summarize(&routing, name, connections);
     let ignored = figures.ignored_namespaces.iter();
     problems.extend(ignored.map(|namespace| Kind::IgnoredNamespace.about(namespace)));
+    let denied = figures.denied_callers.iter();
+    problems.extend(denied.map(|service| Kind::DeniedCaller.about(service)));
     if figures.traffic.requests == 0 && figures.traffic.fallbacks > 0 {
         problems.push(Kind::OnlyFallbacks.about(figures.traffic.fallbacks));
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::{Extension, Json, Router, middleware};
+use axum::{Json, Router, middleware};
 use diwan_core_auth::{ItemKind, Items, Principal};
 use diwan_core_clock::unix_ms;
 use diwan_core_rollout::Routing;
@@ -11,13 +11,15 @@ use diwan_core_rollout::starter::{
     CallerLanes, LanesRequest, PlacedService, Process, ReportError, TrafficReport,
 };
 use diwan_service_role::{Availability, STARTER_PATH};
+use diwan_wire_admin::instances::DrainStatus;
 use diwan_wire_admin::routes::{Access, Method, Route, rollout};
 use diwan_wire_admin::server::{ApiRequest, ApiRouter, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode};
+use serde::Deserialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::drains::{OwnDrain, drain_instance};
+use super::drains::{Caller, drain_as};
 use crate::admin::Admin;
 use crate::admin::access::authorize_request;
 use crate::audit::audit_admin_requests;
@@ -58,13 +60,9 @@ pub(super) struct Snapshots {
 pub(super) fn starter_routes(admin: &Admin) -> Router {
     let audit = middleware::from_fn_with_state(admin.audit.clone(), audit_admin_requests);
     let drain = ApiRouter::new(admin.clone())
-        .bind(rollout::DRAIN_INSTANCE, drain_instance)
+        .bind(rollout::DRAIN_INSTANCE, drain_own_process)
         .into_router()
-        .layer((
-            audit,
-            middleware::from_fn(authorize_request),
-            Extension(OwnDrain),
-        ));
+        .layer((audit, middleware::from_fn(authorize_request)));
 
     let routes = ApiRouter::new(admin.clone())
         .bind(POLL_LANES, poll_lanes)
@@ -151,12 +149,34 @@ fn is_current(admin: &Admin) -> bool {
     availability < Availability::CutOff
 }
 
+async fn drain_own_process(admin: Admin, call: ApiRequest) -> Reply<DrainStatus> {
+    #[derive(Deserialize)]
+    struct DrainRequest {
+        process: Process,
+    }
+
+    let DrainRequest { process } = call.json()?;
+    let caller = Caller {
+        principal: call.extension()?,
+        own_process: Some(process.id()),
+    };
+    drain_as(&admin, &call, caller).await
+}
+
+/// Figures can abort a lane, so those of a reader are not counted. The lane's status names it.
 async fn report_traffic(admin: Admin, call: ApiRequest) -> Reply<Empty> {
-    let report: TrafficReport = call.json()?;
+    let mut report: TrafficReport = call.json()?;
     let caller: &Principal = call.extension()?;
-    caller.register(service_item(&report.process, &report.process.service))?;
+    let service = service_item(&report.process, &report.process.service);
+    let permission = caller.register(service).map(drop);
+    report.is_denied = permission.is_err();
+    if report.is_denied {
+        caller.read(service_item(&report.process, &report.process.service))?;
+        report.calls.clear();
+    }
 
     let result = admin.rollouts.reports.lock().insert(report, unix_ms());
+    permission?;
     match result {
         Ok(()) => Ok(Json(Empty {})),
         Err(error @ ReportError::TooLarge) => Err(ApiError::new(ErrorCode::TooLarge, error)),

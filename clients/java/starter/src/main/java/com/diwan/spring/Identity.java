@@ -92,12 +92,17 @@ final class Identity {
     }
 
     private static Integer findPort(Settings settings) {
-        Integer port = settings.port(Settings.DISCOVERY + "port", "server.port", "dubbo.protocol.port");
         boolean hasWebFramework = Settings.hasClass("org.springframework.web.servlet.DispatcherServlet")
                 || Settings.hasClass("org.springframework.web.reactive.DispatcherHandler");
         boolean isServerOff = "none".equalsIgnoreCase(settings.first("spring.main.web-application-type"))
                 // Spring Cloud turns the server off while it reads bootstrap.yml.
                 && !"bootstrap".equals(settings.first("spring.config.name"));
-        return port == null && hasWebFramework && !isServerOff ? Integer.valueOf(DEFAULT_SERVER_PORT) : port;
+        if (isServerOff) {
+            // A task that is started from a server's JAR must not get the server's name.
+            return settings.port("dubbo.protocol.port");
+        }
+
+        Integer port = settings.port(Settings.DISCOVERY + "port", "server.port", "dubbo.protocol.port");
+        return port == null && hasWebFramework ? Integer.valueOf(DEFAULT_SERVER_PORT) : port;
     }
 }

@@ -69,7 +69,9 @@ final class NodeClient {
                 failure = rejection;
             } catch (IOException error) {
                 preferred = (index + 1) % servers.size();
-                failure = new IOException(servers.get(index) + ": " + error, error);
+                if (!(failure instanceof Rejection)) {
+                    failure = new IOException(servers.get(index) + ": " + error, error);
+                }
             }
         }
         throw failure;

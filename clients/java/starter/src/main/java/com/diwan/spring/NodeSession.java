@@ -35,6 +35,7 @@ final class NodeSession implements DisposableBean {
     private volatile long respondedNs = System.nanoTime();
     private volatile boolean isClosed;
     private boolean isFailing;
+    private boolean hasWarnedAboutReports;
 
     NodeSession(LocalProcess process, NodeClient client, boolean isGateway) {
         this.process = process;
@@ -126,6 +127,11 @@ final class NodeSession implements DisposableBean {
                 request.put("is_gateway", isGateway);
                 request.put("calls", calls);
                 client.post("/traffic", request, RESPONSE_TIMEOUT_MS);
+            }
+        } catch (NodeClient.Rejection rejection) {
+            if (rejection.isLasting() && !hasWarnedAboutReports) {
+                hasWarnedAboutReports = true;
+                LOG.warn("The figures of the lanes omit this application's calls: " + rejection.getMessage());
             }
         } catch (IOException | RuntimeException error) {
             LOG.debug("Cannot report the traffic", error);

@@ -2,7 +2,6 @@ package com.diwan.spring;
 
 import java.net.URLEncoder;
 import java.time.Duration;
-import java.util.Collections;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
@@ -84,11 +83,12 @@ final class ShutdownDrain implements ApplicationListener<ContextClosedEvent>, Pr
         LOG.info("Draining " + status.get("instance"));
 
         while ("draining".equals(status.get("state"))) {
-            if (System.nanoTime() - startNs >= timeout.toNanos()) {
+            long remainingMs = timeout.minusNanos(System.nanoTime() - startNs).toMillis();
+            if (remainingMs <= 0) {
                 LOG.warn("Stopping after diwan.drain.timeout, while the drain waits for " + status.get("waiting"));
                 return;
             }
-            Thread.sleep(POLL_PAUSE_MS);
+            Thread.sleep(Math.min(remainingMs, pauseMs(status)));
             status = requestDrain();
         }
 
@@ -97,6 +97,17 @@ final class ShutdownDrain implements ApplicationListener<ContextClosedEvent>, Pr
         } else {
             LOG.info("Drained " + status.get("instance"));
         }
+    }
+
+    /** Skips half of the callers' remaining cache time, because each request is a line in the audit log. */
+    private static long pauseMs(Map<String, Object> status) {
+        for (Object item : Json.asArray(status.get("waiting"))) {
+            Map<String, Object> wait = Json.asObject(item);
+            if ("caller_caches".equals(wait.get("kind"))) {
+                return Math.max(POLL_PAUSE_MS, ((Number) wait.get("count")).longValue() * POLL_PAUSE_MS);
+            }
+        }
+        return 2 * POLL_PAUSE_MS;
     }
 
     /** Probes first, because a busy cluster may need longer for a drain than a hanging node may delay the stop. */
@@ -109,7 +120,7 @@ final class ShutdownDrain implements ApplicationListener<ContextClosedEvent>, Pr
             String instance = URLEncoder.encode(process.identity.name + "@" + process.host(), "UTF-8");
             String query = cacheTime == null ? "" : "?cache_ms=" + cacheTime.toMillis();
             String path = "/instances/" + instance.replace("+", "%20") + "/drain" + query;
-            return client.post(path, Collections.emptyMap(), RESPONSE_TIMEOUT_MS);
+            return client.post(path, process.newRequest(client), RESPONSE_TIMEOUT_MS);
         });
     }
 

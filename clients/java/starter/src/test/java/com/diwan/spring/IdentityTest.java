@@ -21,7 +21,8 @@ class IdentityTest {
         assertEquals("order-8080", name(ORDER));
         assertEquals("order-81", name(ORDER, "server.port=81"));
         assertTrue(name(ORDER, "server.port=0").matches("order-[0-9a-f]{8}"));
-        assertTrue(name(ORDER, "spring.main.web-application-type=none").matches("order-[0-9a-f]{8}"));
+        assertTrue(name(ORDER, "server.port=81", "spring.main.web-application-type=none")
+                .matches("order-[0-9a-f]{8}"));
     }
 
     @Test
