@@ -82,7 +82,8 @@ test("a lane is created, edited, aborted and deleted", async (page) => {
 
 inBothLanguages(test)("a lane's page charts its errors beside the base's, and names its problems", async (page, t, language) => {
   const name = `charted-${language.toLowerCase()}`;
-  await node.api("POST", "/lanes", { name, members: ["version=v9"], jobs: ["nightly"] });
+  await node.api("POST", "/lanes", { name, members: [`release=${name}`], jobs: ["nightly"] });
+  await startInstance(name, { release: name });
   const calls = [name, "base"].map((lane, index) => ({ service: "stock", lane, requests: 8, errors: 2 - index, latency_buckets: [0, 8] }));
   const report = { process: { service: "order", host: node.host }, calls };
   await open(page, `/lanes/${name}`);
@@ -94,8 +95,8 @@ inBothLanguages(test)("a lane's page charts its errors beside the base's, and na
     const legend = await chart.innerText();
     return legend.includes(name) && legend.includes(t("Base"));
   });
-  await shows(row(page, name), /25(\.0+)? ?%/);
-  await node.api("DELETE", `/lanes/${name}`);
+  await shows(row(page, name).first(), /25(\.0+)? ?%/);
+  await node.api("DELETE", `/lanes/${name}?force=true`);
 });
 
 test("a lane is promoted", async (page) => {

@@ -35,6 +35,10 @@ class ShopWithStarter(DistributedShop):
         query = urllib.parse.urlencode({"customer": "alice", "product": product, "quantity": 1})
         return str(http_request(f"{self.hosts['gateway'].ip}:18084", "POST", f"/orders?{query}", headers=headers)[0])
 
+    def has_dubbo_registration(self, process: str) -> bool:
+        connections = self.instance(process).get("connections", [])
+        return any(connection["socket"] and connection["labels"].get("diwan.framework") == "Dubbo" for connection in connections)
+
     def tea_in_stock(self) -> list[int]:
         """Returns the amounts in the databases of the base and of the lane."""
         queries = (f"SELECT available FROM shop_{name}.products WHERE name = 'tea';" for name in ("stock", "lane"))
@@ -93,6 +97,8 @@ def check_restart(shop: ShopWithStarter) -> None:
         shop.stop("stock-2")
         shop.start_instance("stock-2")
         shop.wait_for_instance("stock-2")
+        # Dubbo may register after Spring Cloud, and the last instance of a service stops without a drain.
+        shop.wait("stock-2 has started", lambda: shop.has_dubbo_registration("stock-2"))
 
         # This stop succeeds only if the restarted instance has returned.
         shop.stop("stock-1")

@@ -1207,7 +1207,7 @@ export interface LaneProblem {
   detail: string;
 }
 
-export type LaneProblemKind = "missing_node" | "lagging_node" | "empty_base" | "unknown_subscribers" | "shared_address" | "two_lanes" | "unselected_configuration" | "started_outside_lane" | "registered_elsewhere" | "no_configuration_client" | "missing_job" | "no_gateway" | "condition_without_data" | "invalid_condition" | "ignored_namespace" | "only_fallbacks";
+export type LaneProblemKind = "missing_node" | "lagging_node" | "empty_base" | "unknown_subscribers" | "shared_address" | "two_lanes" | "unselected_configuration" | "started_outside_lane" | "registered_elsewhere" | "no_configuration_client" | "missing_job" | "no_gateway" | "condition_without_data" | "invalid_condition" | "ignored_namespace" | "denied_caller" | "only_fallbacks";
 
 /** A lane as it is stored. */
 export interface LaneRecord {

@@ -2,6 +2,8 @@
 //!
 //! A change that returns an error leaves the record as it was.
 
+use std::collections::BTreeSet;
+
 use std::sync::Arc;
 
 use diwan_wire_admin::instances::{AppInstance, ConnectionKind};
@@ -244,6 +246,17 @@ impl Rules {
 }
 
 /// Returns the valid selectors of a lane's members.
+/// Returns the namespaces of a lane's members, if each of its selectors names one.
+pub(crate) fn selected_namespaces(lane: &Lane) -> Option<BTreeSet<String>> {
+    let namespaces = member_selectors(lane)
+        .into_iter()
+        .map(|selector| match selector {
+            Selector::Labels(mut labels) => labels.remove("namespace"),
+            Selector::Network(_) | Selector::Endpoint(_) => None,
+        });
+    namespaces.collect()
+}
+
 pub(crate) fn member_selectors(lane: &Lane) -> Vec<Selector> {
     lane.members.iter().flat_map(|text| text.parse()).collect()
 }

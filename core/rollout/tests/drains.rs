@@ -371,3 +371,21 @@ fn a_socket_that_outlasts_the_others_for_a_moment_is_no_restart() {
         assert_eq!(drain.phase, expected, "{now_ms}");
     }
 }
+
+#[test]
+fn a_repeated_request_can_only_extend_a_drain() {
+    let named = |name: &str| parse_registration(&format!("10.0.0.1:80 diwan.instance={name}"));
+    let mut drain = start_drain(&[named("stock-a")]);
+    assert!(!place_under(&drain, &named("stock-b"), 0).is_hidden);
+
+    for cache_ms in [60_000, 1_000] {
+        drain.extend(&DrainQuery {
+            cache_ms: Some(cache_ms),
+            hold: cache_ms == 60_000,
+            ..DrainQuery::default()
+        });
+    }
+    let status = drain.status(&observe_nodes("ab", &[]), 0);
+    assert_eq!(status.describe_waiting(), "the callers' caches (60 s)");
+    assert!(place_under(&drain, &named("stock-b"), 0).is_hidden);
+}

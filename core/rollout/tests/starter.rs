@@ -1,6 +1,5 @@
 //! The lanes that the Spring Boot starter receives, and the figures that it reports.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use diwan_core_rollout::starter::{
@@ -80,6 +79,22 @@ fn a_caller_gets_the_members_and_the_endpoints_that_it_must_avoid() {
     assert_eq!(finished.withheld["stock"], ["d:4"]);
 }
 
+#[test]
+fn a_lane_of_one_namespace_does_not_exist_in_another() {
+    for (members, is_visible) in [
+        (json!(["v=2,namespace=prod"]), false),
+        (json!(["v=2,namespace=prod", "v=3,namespace=test"]), true),
+        (json!(["v=2,namespace=prod", "10.0.0.1"]), true),
+    ] {
+        let mut rules = Rules::default();
+        let lane = from_value(json!({ "name": "blue", "members": members })).unwrap();
+        rules.create_lane(&lane, &[], 0).unwrap();
+
+        let lanes = derive_lanes(&rules, json!({ "namespace": "test" })).lanes;
+        assert_eq!(lanes.len(), usize::from(is_visible), "{members}");
+    }
+}
+
 /// Each call is a service, a lane, and the number of requests, which all took up to 2 ms.
 fn report_calls(namespace: &str, host: &str, calls: &[(&str, &str, u64)]) -> TrafficReport {
     let calls = calls.iter().map(|(service, lane, requests)| {
@@ -106,8 +121,8 @@ fn a_lane_is_compared_with_the_base_of_its_own_services_and_namespaces() {
         report_calls("", "b", &[("stock", "blue", 98), ("stock", "base", 7)]),
         report_calls("test", "c", &[("stock", "blue", 1_000)]),
     ];
-    let namespaces = BTreeSet::from(["public".to_owned()]);
-    let figures = LaneFigures::summarize("blue", &[proxy], &reports, &namespaces);
+    let is_counted = |process: &Process| process.scope() == "public/DEFAULT_GROUP";
+    let figures = LaneFigures::summarize("blue", &[proxy], &reports, is_counted);
 
     let expected = LaneTrafficSummary {
         requests: 100,
@@ -118,9 +133,12 @@ fn a_lane_is_compared_with_the_base_of_its_own_services_and_namespaces() {
     };
     assert_eq!(figures.traffic, expected);
     assert_eq!(figures.base_traffic.requests, 7);
-    assert_eq!(Vec::from_iter(figures.ignored_namespaces), ["test"]);
+    assert_eq!(
+        Vec::from_iter(figures.ignored_scopes),
+        ["test/DEFAULT_GROUP"]
+    );
 
-    let idle = LaneFigures::summarize("idle", &[], &reports, &namespaces);
+    let idle = LaneFigures::summarize("idle", &[], &reports, is_counted);
     assert_eq!(idle.traffic, LaneTrafficSummary::default());
     assert_eq!(idle.base_traffic.requests, 507);
 }

@@ -32,8 +32,8 @@ pub use epoch::Epoch;
 pub use local_config::{ConfigDetails, ConfigService, ConfigValue, LocalConfig};
 pub use local_metrics::{LocalMetrics, MetricsService, OwnMetrics, SamplesError};
 pub use local_registry::{
-    LocalRegistry, NacosConfirmedPush, NacosPeer, NacosPush, OwnInstance, RegisteredInstance,
-    RegistryService, STARTER_PATH,
+    CloseCause, LocalRegistry, NacosConfirmedPush, NacosPeer, NacosPush, OwnInstance,
+    RegisteredInstance, RegistryService, STARTER_PATH,
 };
 pub use local_routing::{ConnectionQuery, LocalRouting, MoveOrder, RulesError};
 pub use node::{Node, ServiceLog, Storage};

@@ -40,6 +40,17 @@ pub struct NacosPeer {
     pub confirmed_push: NacosConfirmedPush,
 }
 
+/// The reason why a Nacos client's connection has closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloseCause {
+    /// The client has closed it, or the cause is unknown.
+    Client,
+    /// The node has asked the client to connect to another node.
+    Moved,
+    /// The client did not respond.
+    Silence,
+}
+
 /// A port of this node that Nacos clients can discover.
 #[derive(Clone, Debug)]
 pub struct OwnInstance {
@@ -111,9 +122,8 @@ pub trait RegistryService: Send + Sync {
     /// Returns the names of all services, without a permission check.
     fn service_names(&self) -> Task<'_, Result<Vec<ItemName>, Failure>>;
 
-    /// Removes the instances and subscriptions of a closed gRPC connection. `is_silent` states that
-    /// the node has closed it because the client did not respond.
-    fn nacos_closed(&self, connection: u64, is_silent: bool);
+    /// Removes the instances and subscriptions of a closed gRPC connection.
+    fn nacos_closed(&self, connection: u64, cause: CloseCause);
 
     /// Returns the instances of all Nacos services, including the unhealthy and disabled ones.
     /// Returns `None` while the registry cannot be read.

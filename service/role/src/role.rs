@@ -123,7 +123,8 @@ pub trait Running: Send + Sync {
         Box::pin(async { Vec::new() })
     }
 
-    /// Returns the recent sockets of drained clients that the role has closed for their silence.
+    /// Returns the recent sockets that the role has closed, because it moved a client or a drained
+    /// one was silent.
     fn silent_sockets(&self) -> Task<'_, Vec<String>> {
         Box::pin(async { Vec::new() })
     }

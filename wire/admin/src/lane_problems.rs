@@ -98,7 +98,7 @@ impl fmt::Display for LaneProblem {
             Kind::ConditionWithoutData => "the abort condition has no data for {}",
             Kind::InvalidCondition => "the abort condition cannot be evaluated: {}{detail}",
             Kind::IgnoredNamespace => {
-                "the figures omit the calls from the namespace {}, which has no member"
+                "the figures omit the calls from the namespace and group {}, which has no member"
             }
             Kind::DeniedCaller => {
                 "the figures omit the calls from {}, because its account may not register it"

@@ -112,7 +112,10 @@ async fn only_the_figures_of_the_members_namespace_abort_a_lane() {
     };
     let status = status_after(1);
     assert_eq!(status["traffic"]["errors"], 1);
-    for (kind, subject) in [("ignored_namespace", "test"), ("denied_caller", "order")] {
+    for (kind, subject) in [
+        ("ignored_namespace", "test/DEFAULT_GROUP"),
+        ("denied_caller", "order"),
+    ] {
         let problem = json!({ "kind": kind, "subject": subject, "detail": "" });
         assert!(
             status["problems"].as_array().unwrap().contains(&problem),

@@ -17,7 +17,7 @@ export const CHINESE_PROBLEMS: Record<LaneProblemKind, (problem: LaneProblem) =>
   no_gateway: () => "没有正在运行的托管代理或带有 Starter 的网关，入口规则不会生效。",
   condition_without_data: ({ subject }) => `中止条件中的 ${subject} 没有数据。`,
   invalid_condition: ({ detail }) => `无法计算中止条件：${detail}`,
-  ignored_namespace: ({ subject }) => `命名空间 ${subject} 中没有成员，来自它的调用未被统计。`,
+  ignored_namespace: ({ subject }) => `命名空间和分组 ${subject} 中没有成员，来自它的调用未被统计。`,
   denied_caller: ({ subject }) => `${subject} 的账号没有注册该服务的权限，来自它的调用未被统计。`,
   only_fallbacks: ({ subject }) => `没有请求到达成员，${subject} 个请求回落到了基线。`,
 };

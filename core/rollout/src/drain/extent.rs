@@ -133,7 +133,8 @@ impl Drain {
                 || label.is_none() && (!has_other_port || self.is_held);
         };
         if let Some(label) = label {
-            return label == **name;
+            // The starter's name is random if the application has no fixed port.
+            return label == **name || self.is_held && has_own_port;
         }
 
         let has_neighbour = names.into_iter().flatten().any(|other| other != name);
@@ -196,8 +197,7 @@ impl Drain {
             ));
         }
         if self.silent_ms.is_some() && !self.is_held && self.process.is_none() {
-            let remark =
-                "the process was silent, so a restart since then needs the drain to be undone";
+            let remark = "the node has disconnected the process, so a restart before its return needs the drain to be undone";
             gaps.remarks.insert(remark.to_owned());
         }
         gaps

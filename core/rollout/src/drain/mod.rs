@@ -113,7 +113,7 @@ pub struct NodeObservation {
     /// The start of the IDs of the node's sockets. It is `None` unless the node serves clients, so
     /// that a closed socket means that the client has closed it.
     pub socket_prefix: Option<String>,
-    /// The sockets of drained instances that the node has closed because they were silent.
+    /// The sockets that the node has closed, because it moved a client or a drained one was silent.
     pub silent_sockets: Vec<String>,
 }
 
@@ -171,11 +171,21 @@ impl Drain {
             warm_up_ms: options.warm_up_ms.unwrap_or(0),
             keepalive: keepalive.max(),
             // The registrations of a killed predecessor may still be listed.
-            process: process.filter(|id| process_ids(&connections).all(|other| other == *id)).cloned(),
+            process: process
+                .filter(|id| process_ids(&connections).all(|other| other == *id))
+                .cloned(),
             ..Self::default()
         };
         drain.sockets = drain.current_sockets(&connections, &Observation::default());
         drain
+    }
+
+    /// Applies the options of a repeated request. They can only make the drain safer or longer.
+    pub fn extend(&mut self, options: &DrainQuery) {
+        self.is_held |= options.hold;
+        self.is_forced |= options.force;
+        self.cache_ms = self.cache_ms.max(options.cache_ms.unwrap_or(0));
+        self.warm_up_ms = self.warm_up_ms.max(options.warm_up_ms.unwrap_or(0));
     }
 
     /// Returns the ID of the drained instance.

@@ -70,7 +70,9 @@ impl CallerLanes {
         let own = routing.viewpoint_of(&process.to_connection());
         let records = routing.rules().lanes.iter();
         let lanes = records
-            .filter(|record| record.state == LaneState::Active)
+            .filter(|record| {
+                record.state == LaneState::Active && process.is_affected_by(&record.lane)
+            })
             .map(|record| CallerLane {
                 lane: GatewayLane::from(&record.lane),
                 members: BTreeMap::new(),

@@ -6,9 +6,11 @@ mod traffic;
 use std::collections::BTreeMap;
 
 use diwan_wire_admin::instances::InstanceConnection;
+use diwan_wire_admin::lanes::Lane;
 use serde::{Deserialize, Serialize};
 
 use crate::PROCESS_LABEL;
+use crate::rules::selected_namespaces;
 pub use lanes::{CallerLane, CallerLanes, LanesRequest, Member, PlacedService};
 pub use traffic::{
     LaneFigures, ReceivedReport, ReportError, ReportTable, ServiceCalls, TrafficReport,
@@ -47,6 +49,16 @@ impl Process {
             "" => "DEFAULT_GROUP",
             group => group,
         }
+    }
+
+    /// Returns the namespace and the group, as `NAMESPACE/GROUP`.
+    pub fn scope(&self) -> String {
+        format!("{}/{}", self.namespace_label(), self.group_or_default())
+    }
+
+    /// Returns false if the lane's selectors limit it to other namespaces.
+    pub fn is_affected_by(&self, lane: &Lane) -> bool {
+        selected_namespaces(lane).is_none_or(|it| it.contains(self.namespace_label()))
     }
 
     /// Returns the identity that the application's registration has or will have.

@@ -133,26 +133,23 @@ pub fn newest_reports(mut received: Vec<ReceivedReport>) -> Vec<TrafficReport> {
 pub struct LaneFigures {
     pub traffic: LaneTrafficSummary,
     pub base_traffic: LaneTrafficSummary,
-    /// The namespaces whose calls to members are not counted.
-    pub ignored_namespaces: BTreeSet<String>,
+    /// The namespaces and groups whose calls to members are not counted.
+    pub ignored_scopes: BTreeSet<String>,
     /// The applications whose accounts may not report their calls.
     pub denied_callers: BTreeSet<String>,
 }
 
 impl LaneFigures {
-    /// Adds the figures of the proxies and those of the applications in `member_namespaces`.
-    ///
-    /// An account of one namespace must not be able to abort the lane of another. The base is
-    /// compared only for the services that the lane has served.
+    /// Adds the figures of the proxies and those of the applications for which `is_counted` holds.
+    /// The base is compared only for the services that the lane has served.
     pub fn summarize(
         lane: &str,
         proxies: &[LaneTraffic],
         reports: &[TrafficReport],
-        member_namespaces: &BTreeSet<String>,
+        is_counted: impl Fn(&Process) -> bool,
     ) -> Self {
-        let (counted, ignored): (Vec<_>, Vec<_>) = reports.iter().partition(|it| {
-            member_namespaces.is_empty() || member_namespaces.contains(it.process.namespace_label())
-        });
+        let (counted, ignored): (Vec<_>, Vec<_>) =
+            reports.iter().partition(|it| is_counted(&it.process));
         let is_served = |it: &&ServiceCalls| it.traffic.lane == lane && it.traffic.requests > 0;
         let ignored = ignored
             .into_iter()
@@ -169,9 +166,7 @@ impl LaneFigures {
             denied_callers: denied.map(|it| it.process.service.clone()).collect(),
             traffic: add_traffic(lane, calls.map(|it| &it.traffic).chain(proxies)),
             base_traffic: add_traffic(BASE_LANE, compared.map(|it| &it.traffic).chain(proxies)),
-            ignored_namespaces: ignored
-                .map(|it| it.process.namespace_label().to_owned())
-                .collect(),
+            ignored_scopes: ignored.map(|it| it.process.scope()).collect(),
         }
     }
 }

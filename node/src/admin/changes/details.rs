@@ -19,6 +19,8 @@ const DESCRIBED_PATHS: [&str; 3] = [
 #[serde(default)]
 struct Details {
     write: bool,
+    register: bool,
+    approve: Option<bool>,
     admin: bool,
     role: Option<String>,
     password: Option<IgnoredAny>,
@@ -44,6 +46,8 @@ pub(crate) fn describe_with_details(uri: &Uri, body: &[u8]) -> Option<AuditActio
     let parameters = [
         ("propose=true", query.any(|pair| pair == "propose=true")),
         ("write=", details.write),
+        ("register=", details.register),
+        ("approve=", details.approve == Some(true)),
         ("read=", !details.write),
         ("role=admin", details.admin || has_role("admin")),
         ("role=operator", has_role("operator")),

@@ -183,13 +183,18 @@ fn plan_drain(
         && advanced.phase != DrainPhase::WarmingUp
     {
         let mut drain = existing.clone();
-        drain.is_held |= options.hold;
-        drain.is_forced |= options.force;
+        drain.extend(options);
         // An operator's drain also covers what an application's own drain has left out.
         drain.widen_to_namespaces(namespaces);
         return Ok(drain);
     }
 
+    if caller.own_process.is_some() {
+        // The process stops anyway, so its last queues and jobs are no reason to fail its calls.
+        for connection in &mut instance.connections {
+            connection.is_last &= connection.kind == ConnectionKind::Registration;
+        }
+    }
     check_may_drain(&instance, options)?;
     let running = instances
         .iter()
@@ -338,7 +343,14 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
     let drains = routing.rules().drains.iter();
     let mut matches = Vec::from_iter(drains.clone().filter(|drain| drain.id() == text));
     if matches.is_empty() {
-        matches.extend(drains.filter(|drain| drain.is_named(&name)));
+        matches.extend(drains.clone().filter(|drain| drain.is_named(&name)));
+    }
+    if matches.is_empty() {
+        // A held process may have returned with another name.
+        let report = observe_cluster(&admin, &routing, None).await;
+        let instance = select_instance(&name, &describe_instances(&routing, &report.observation));
+        let id = instance.ok().and_then(|it| Some(it.drain?.instance));
+        matches.extend(drains.filter(|drain| Some(drain.id()) == id));
     }
 
     let drain = match matches[..] {

@@ -29,8 +29,9 @@ pub(super) fn describe_instances(routing: &Routing, observation: &Observation) -
 
     for drain in &routing.rules().drains {
         let status = drain.status(observation, unix_ms());
-        match instances.iter_mut().find(|it| it.id == status.instance) {
-            Some(instance) => instance.drain = Some(status),
+        let by_id = instances.iter().position(|it| it.id == status.instance);
+        match by_id.or_else(|| find_renamed(drain, observation, &instances)) {
+            Some(index) => instances[index].drain = Some(status),
             None => instances.push(AppInstance {
                 drain: Some(status),
                 ..drained_instance(drain)
@@ -38,6 +39,23 @@ pub(super) fn describe_instances(routing: &Routing, observation: &Observation) -
         }
     }
     instances
+}
+
+/// Returns the index of a held instance that has restarted with another name.
+fn find_renamed(
+    drain: &Drain,
+    observation: &Observation,
+    instances: &[AppInstance],
+) -> Option<usize> {
+    let covered = drain.covered_connections(observation);
+    instances.iter().position(|instance| {
+        drain.is_held
+            && instance.name.is_some()
+            && instance
+                .connections
+                .iter()
+                .any(|it| it.port.is_some() && covered.contains(it))
+    })
 }
 
 fn drained_instance(drain: &Drain) -> AppInstance {

@@ -13,7 +13,7 @@ use serde::de::IgnoredAny;
 
 use super::lanes::{evaluate_condition, find_gray_item, is_member};
 use super::observation::observe_cluster;
-use super::traffic::Traffic;
+use super::traffic::{Traffic, member_scopes};
 use super::{committed_routing, rule_error};
 use crate::admin::Admin;
 use crate::admin::reader::{percent_encode, read_role_route};
@@ -53,7 +53,7 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
     problems.extend(find_missing_jobs(&admin, &record.lane).await);
 
     if record.state == LaneState::Active {
-        if record.lane.entry.is_some() && !traffic.has_gateway {
+        if record.lane.entry.is_some() && !traffic.has_gateway(&record.lane) {
             problems.push(Kind::NoGateway.about(""));
         }
         if let Some(condition) = &record.lane.abort_when {
@@ -67,9 +67,13 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
     }
 
     let connections = members.iter().flat_map(|it| &it.connections);
-    let figures = traffic.summarize(&routing, name, connections);
-    let ignored = figures.ignored_namespaces.iter();
-    problems.extend(ignored.map(|namespace| Kind::IgnoredNamespace.about(namespace)));
+    let scopes = member_scopes(&routing, name, connections);
+    let figures = traffic.summarize(name, |process| {
+        process.is_affected_by(&record.lane)
+            && (scopes.is_empty() || scopes.contains(&process.scope()))
+    });
+    let ignored = figures.ignored_scopes.iter();
+    problems.extend(ignored.map(|scope| Kind::IgnoredNamespace.about(scope)));
     let denied = figures.denied_callers.iter();
     problems.extend(denied.map(|service| Kind::DeniedCaller.about(service)));
     if figures.traffic.requests == 0 && figures.traffic.fallbacks > 0 {

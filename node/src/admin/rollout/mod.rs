@@ -16,7 +16,7 @@ mod traffic;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use diwan_core_rollout::starter::{LaneFigures, ReportTable};
+use diwan_core_rollout::starter::ReportTable;
 use diwan_core_rollout::{Routing, RuleError, Rules};
 use diwan_service_role::{RegistryService, RulesError};
 use diwan_wire_admin::routes::rollout as routes;
@@ -37,7 +37,7 @@ pub(crate) struct Rollouts {
     snapshots: starter::Snapshots,
     reports: Mutex<ReportTable>,
     /// The traffic of each active lane. It is empty unless this node supervises the lanes.
-    figures: Mutex<BTreeMap<String, LaneFigures>>,
+    measurements: Mutex<BTreeMap<String, traffic::Measurement>>,
 }
 
 /// Responds to other nodes and to the starter, and starts the background tasks.

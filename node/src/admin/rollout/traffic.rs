@@ -8,12 +8,16 @@ use bytes::Bytes;
 use diwan_core_clock::unix_ms;
 use diwan_core_metrics::Readings;
 use diwan_core_rollout::Routing;
-use diwan_core_rollout::starter::{LaneFigures, ReceivedReport, TrafficReport, newest_reports};
+use diwan_core_rollout::starter::{
+    LaneFigures, Process, ReceivedReport, TrafficReport, newest_reports,
+};
 use diwan_service_role::ConnectionQuery;
 use diwan_storage_runtime::ServiceReply;
 use diwan_wire_admin::ApiError;
 use diwan_wire_admin::instances::InstanceConnection;
-use diwan_wire_admin::lanes::{LATENCY_BOUNDS_MS, LaneState, LaneTraffic, LaneTrafficSummary};
+use diwan_wire_admin::lanes::{
+    LATENCY_BOUNDS_MS, Lane, LaneState, LaneTraffic, LaneTrafficSummary,
+};
 use diwan_wire_admin::proxies::ProxyStatusList;
 use tokio::time::sleep;
 
@@ -30,8 +34,7 @@ const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Traffic {
     proxies: Vec<LaneTraffic>,
     reports: Vec<TrafficReport>,
-    /// Whether a proxy or an application applies the entry rules.
-    pub(super) has_gateway: bool,
+    has_proxy: bool,
 }
 
 impl Traffic {
@@ -41,27 +44,54 @@ impl Traffic {
         let reports = newest_reports(collect_reports(admin).await);
 
         Ok(Self {
-            has_gateway: !proxies.is_empty() || reports.iter().any(|it| it.is_gateway),
+            has_proxy: !proxies.is_empty(),
             proxies: proxies.into_iter().flat_map(|it| it.lanes).collect(),
             reports,
         })
     }
 
-    /// `connections` must include the registrations of the lane's members.
-    pub(super) fn summarize<'a>(
-        &self,
-        routing: &Routing,
-        lane: &str,
-        connections: impl Iterator<Item = &'a InstanceConnection>,
-    ) -> LaneFigures {
-        let members = connections.filter(|connection| {
-            let lanes = routing.lanes_of(*connection);
-            connection.group.is_some() && lanes.iter().any(|it| it.lane.name == lane)
-        });
-        let namespaces = members.filter_map(|it| it.labels.get("namespace").cloned());
-        let namespaces = BTreeSet::from_iter(namespaces);
-        LaneFigures::summarize(lane, &self.proxies, &self.reports, &namespaces)
+    /// Returns whether a proxy or an application applies the lane's entry rule.
+    pub(super) fn has_gateway(&self, lane: &Lane) -> bool {
+        let mut reports = self.reports.iter();
+        self.has_proxy || reports.any(|it| it.is_gateway && it.process.is_affected_by(lane))
     }
+
+    pub(super) fn summarize(
+        &self,
+        lane: &str,
+        is_counted: impl Fn(&Process) -> bool,
+    ) -> LaneFigures {
+        LaneFigures::summarize(lane, &self.proxies, &self.reports, is_counted)
+    }
+}
+
+/// The figures of an active lane, which can abort it.
+#[derive(Clone, Default)]
+pub(super) struct Measurement {
+    figures: LaneFigures,
+    /// The scopes whose applications count. They are kept while the lane has no member, so that the
+    /// failures of a strict lane still count, but those of another team never do.
+    scopes: BTreeSet<String>,
+}
+
+/// Returns the namespaces and groups in which the lane's members have registered.
+pub(super) fn member_scopes<'a>(
+    routing: &Routing,
+    lane: &str,
+    connections: impl Iterator<Item = &'a InstanceConnection>,
+) -> BTreeSet<String> {
+    let members = connections.filter(|connection| {
+        let lanes = routing.lanes_of(*connection);
+        lanes.iter().any(|it| it.lane.name == lane)
+    });
+    let scopes = members.filter_map(|it| {
+        Some(format!(
+            "{}/{}",
+            it.labels.get("namespace")?,
+            it.group.as_ref()?
+        ))
+    });
+    scopes.collect()
 }
 
 pub(super) fn serve_reports(admin: &Admin) {
@@ -84,13 +114,13 @@ async fn collect_reports(admin: &Admin) -> Vec<ReceivedReport> {
 /// Keeps the figures of the active lanes current on the supervising node.
 pub(super) async fn measure_lanes(admin: Admin) {
     loop {
-        let figures = measure_active_lanes(&admin).await;
-        *admin.rollouts.figures.lock() = figures.unwrap_or_default();
+        let measurements = measure_active_lanes(&admin).await;
+        *admin.rollouts.measurements.lock() = measurements.unwrap_or_default();
         sleep(MEASUREMENT_INTERVAL).await;
     }
 }
 
-async fn measure_active_lanes(admin: &Admin) -> Option<BTreeMap<String, LaneFigures>> {
+async fn measure_active_lanes(admin: &Admin) -> Option<BTreeMap<String, Measurement>> {
     let routing = admin.routing.current();
     if routing.rules().lanes.is_empty() || !is_supervisor(admin) {
         return None;
@@ -106,16 +136,22 @@ async fn measure_active_lanes(admin: &Admin) -> Option<BTreeMap<String, LaneFigu
 
     let records = routing.rules().lanes.iter();
     let active = records.filter(|record| record.state == LaneState::Active);
-    let figures = active.map(|record| {
+    let mut previous = admin.rollouts.measurements.lock().clone();
+    let measurements = active.map(|record| {
         let name = &record.lane.name;
-        let figures = traffic.summarize(&routing, name, registrations.iter());
-        (name.clone(), figures)
+        let mut scopes = member_scopes(&routing, name, registrations.iter());
+        if scopes.is_empty() {
+            scopes = previous.remove(name).unwrap_or_default().scopes;
+        }
+
+        let figures = traffic.summarize(name, |process| scopes.contains(&process.scope()));
+        (name.clone(), Measurement { figures, scopes })
     });
-    Some(figures.collect())
+    Some(measurements.collect())
 }
 
 pub(crate) fn read_lane_metrics(admin: &Admin, readings: &Readings) {
-    for (lane, figures) in &*admin.rollouts.figures.lock() {
+    for (lane, Measurement { figures, .. }) in &*admin.rollouts.measurements.lock() {
         add_summary(readings, lane, "diwan_lane", &figures.traffic);
         add_summary(readings, lane, "diwan_lane_base", &figures.base_traffic);
         readings.add(

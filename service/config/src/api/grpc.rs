@@ -17,6 +17,7 @@ use std::time::Duration;
 use diwan_core_auth::{Principal, random_bytes};
 use diwan_core_net::Listener;
 use diwan_core_net::admission::CLIENT_CONNECTIONS;
+use diwan_service_role::CloseCause;
 use diwan_wire_admin::instances::InstanceConnection;
 use diwan_wire_nacos::{
     Code, Failure, FuzzyKind, Payload, Request, RequestError, push_payload, response_payload,
@@ -82,9 +83,18 @@ impl Connection {
         format!("{}_{}", self.id, self.peer)
     }
 
-    /// Returns whether the node has given up on the client because it did not respond.
-    pub fn is_silent(&self) -> bool {
-        self.is_silent.load(Relaxed)
+    pub fn close_cause(&self) -> CloseCause {
+        if self.is_silent.load(Relaxed) {
+            CloseCause::Silence
+        } else if self
+            .session
+            .get()
+            .is_some_and(|it| it.is_moved.load(Relaxed))
+        {
+            CloseCause::Moved
+        } else {
+            CloseCause::Client
+        }
     }
 
     pub(super) fn mark_silent(&self) {

@@ -82,7 +82,7 @@ impl NamingHandler for NamingForwarder {
 
     fn on_stream_closed(&self, connection: &Connection) {
         if let Some(registry) = self.0.service.get() {
-            registry.nacos_closed(connection.id, connection.is_silent());
+            registry.nacos_closed(connection.id, connection.close_cause());
         }
     }
 }

@@ -58,13 +58,17 @@ impl RegistryContext {
         }
     }
 
-    /// Remembers that the node closes a connection, so that a drain does not take it for a stop.
     pub(super) fn record_silence(&self, connection: ConnectionId) {
         if self.registry.borrow().is_drained(connection) {
-            let mut sockets = self.silent_sockets.borrow_mut();
-            sockets.push_front(connection);
-            sockets.truncate(REMEMBERED_SOCKETS_MAX);
+            self.record_own_close(connection);
         }
+    }
+
+    /// Remembers that the node closes a connection, so that a drain does not take it for a stop.
+    pub(super) fn record_own_close(&self, connection: ConnectionId) {
+        let mut sockets = self.silent_sockets.borrow_mut();
+        sockets.push_front(connection);
+        sockets.truncate(REMEMBERED_SOCKETS_MAX);
     }
 }
 

@@ -25,7 +25,8 @@ impl Handle {
                     && !registry.is_drained(**id)
             });
 
-            let moved = movable.take(order.moves.count).map(|(_, client)| {
+            let moved = movable.take(order.moves.count).map(|(id, client)| {
+                context.record_own_close(*id);
                 client.is_moved = true;
                 client.connection.clone()
             });

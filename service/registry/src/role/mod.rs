@@ -362,11 +362,12 @@ impl RegistryService for RegistryHttp {
         Box::pin(self.list_all_services())
     }
 
-    fn nacos_closed(&self, connection: u64, is_silent: bool) {
-        if is_silent {
-            self.close_silent_nacos(connection);
-        } else {
-            self.close_nacos(connection);
+    fn nacos_closed(&self, connection: u64, cause: diwan_service_role::CloseCause) {
+        use diwan_service_role::CloseCause;
+        match cause {
+            CloseCause::Client => self.close_nacos(connection),
+            CloseCause::Moved => self.close_moved_nacos(connection),
+            CloseCause::Silence => self.close_silent_nacos(connection),
         }
     }
 

@@ -181,6 +181,16 @@ impl RegistryHttp {
         }));
     }
 
+    /// Like [`Self::close_nacos`], for a client that the node has sent away.
+    pub(crate) fn close_moved_nacos(&self, connection: u64) {
+        let _ = self.registry.tasks.send(Box::new(move |shared| {
+            if let Some(id) = shared.nacos.grpc.borrow().connections.get(&connection) {
+                shared.record_own_close(*id);
+            }
+        }));
+        self.close_nacos(connection);
+    }
+
     /// Like [`Self::close_nacos`], for a client that has already had its time to reconnect.
     pub(crate) fn close_silent_nacos(&self, connection: u64) {
         let _ = self.registry.tasks.send(Box::new(move |shared| {
