@@ -389,3 +389,26 @@ fn a_repeated_request_can_only_extend_a_drain() {
     assert_eq!(status.describe_waiting(), "the callers' caches (60 s)");
     assert!(place_under(&drain, &named("stock-b"), 0).is_hidden);
 }
+
+#[test]
+fn a_stopped_drain_leaves_the_next_consumer_at_its_address_alone() {
+    let consumer = parse_client(Consumer, "10.0.0.1");
+    let mut drain = start_drain(&[registered_over("a/1"), consumer.clone()]);
+
+    // The process deregisters, then closes its consumer. Another consumer gets its address.
+    for (consumer_count, is_hidden) in [(1, true), (1, true), (0, false), (1, false)] {
+        let observation = observe_nodes("ab", &vec![consumer.clone(); consumer_count]);
+        drain = drain.advance(&observation, 1_000).unwrap();
+        assert_eq!(place_under(&drain, &consumer, 1_000).is_hidden, is_hidden);
+    }
+}
+
+#[test]
+fn a_drain_expires_if_its_process_has_stopped_while_its_node_was_down() {
+    let drain = start_drain(&[registered_over("c/1")]);
+    let observation = observe_nodes("ab", &[]);
+
+    let drain = drain.advance(&observation, 1_000).unwrap();
+    assert!(drain.advance(&observation, 3_600_000).is_some());
+    assert_eq!(drain.advance(&observation, 3_601_000), None);
+}

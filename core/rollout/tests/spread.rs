@@ -9,7 +9,10 @@ const ROUND_S: u64 = 3;
 
 /// Runs an hour after the nodes have restarted 10 s apart. `choose` returns the node to which a
 /// moved client connects. Returns the final counts and the number of moves.
-fn simulate(counts: [usize; 3], mut choose: impl FnMut(usize) -> usize) -> ([usize; 3], usize) {
+fn simulate_hour(
+    counts: [usize; 3],
+    mut choose: impl FnMut(usize) -> usize,
+) -> ([usize; 3], usize) {
     let started_s = [0, 10, 20];
     // Each node has the times at which its clients connected.
     let mut nodes = counts.map(|count| vec![15; count]);
@@ -42,19 +45,19 @@ fn simulate(counts: [usize; 3], mut choose: impl FnMut(usize) -> usize) -> ([usi
 
 #[test]
 fn a_client_with_one_address_reconnects_once() {
-    assert_eq!(simulate([20, 0, 0], |node| node), ([20, 0, 0], 20));
+    assert_eq!(simulate_hour([20, 0, 0], |node| node), ([20, 0, 0], 20));
 }
 
 #[test]
 fn a_small_difference_moves_no_client() {
     for counts in [[1, 0, 0], [2, 1, 0], [105, 100, 95]] {
-        assert_eq!(simulate(counts, |_| 2), (counts, 0));
+        assert_eq!(simulate_hour(counts, |_| 2), (counts, 0));
     }
 }
 
 #[test]
 fn clients_that_take_the_next_address_reach_the_last_node() {
-    let (counts, _) = simulate([24, 0, 0], |node| (node + 1) % 3);
+    let (counts, _) = simulate_hour([24, 0, 0], |node| (node + 1) % 3);
     assert_eq!(counts, [9, 9, 6]);
 }
 
@@ -65,8 +68,8 @@ proptest! {
         let total = first + first / 2;
         let mut choices = choices.into_iter();
 
-        let (in_order, _) = simulate(counts, |node| (node + 1) % 3);
-        let (random, _) = simulate(counts, |_| choices.next().unwrap());
+        let (in_order, _) = simulate_hour(counts, |node| (node + 1) % 3);
+        let (random, _) = simulate_hour(counts, |_| choices.next().unwrap());
         prop_assert!(in_order[2] >= total / 4, "{in_order:?}");
         prop_assert!(random[2] >= total / 10, "{random:?}");
     }

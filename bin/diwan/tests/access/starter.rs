@@ -20,7 +20,7 @@ fn start_node(root: &std::path::Path) -> LoginNode {
     node
 }
 
-fn post(node: &LoginNode, user: &str, path: &str, body: &Value) -> (u16, Value) {
+fn post_as(node: &LoginNode, user: &str, path: &str, body: &Value) -> (u16, Value) {
     let headers = basic_auth(user).into_iter();
     let headers = String::from_iter(headers.map(|(name, value)| format!("{name}: {value}\r\n")));
     let request = format!("POST /nacos/diwan/v1/{path}");
@@ -59,11 +59,11 @@ async fn a_poll_follows_the_members_that_the_account_may_read() {
     create_lane(&node);
 
     let mut poll = json!({ "process": process_in("prod"), "wait_ms": 30_000 });
-    for (user, status) in [("nobody", 403), ("other", 403), ("reader", 200)] {
-        assert_eq!(post(&node, user, "lanes", &poll).0, status, "{user}");
+    for (user, status) in [("unknown", 403), ("other", 403), ("reader", 200)] {
+        assert_eq!(post_as(&node, user, "lanes", &poll).0, status, "{user}");
     }
     let mut wait_for_change = || {
-        let (_, lanes) = post(&node, "app", "lanes", &poll);
+        let (_, lanes) = post_as(&node, "app", "lanes", &poll);
         poll["version"] = lanes["version"].clone();
         lanes
     };
@@ -83,7 +83,7 @@ async fn a_poll_follows_the_members_that_the_account_may_read() {
     ] {
         let body = json!({ "process": { "labels": { "diwan.process": process } } });
         let path = format!("instances/stock@10.0.0.2/drain?{query}");
-        assert_eq!(post(&node, user, &path, &body).0, status, "{user}");
+        assert_eq!(post_as(&node, user, &path, &body).0, status, "{user}");
     }
     assert_eq!(wait_for_change()["lanes"][0]["members"], json!({}));
 }
@@ -100,7 +100,7 @@ async fn only_the_figures_of_the_members_namespace_abort_a_lane() {
         let calls =
             json!([{ "service": "stock", "lane": "blue", "requests": 10, "errors": errors }]);
         let body = json!({ "process": process_in(namespace), "calls": calls });
-        post(&node, user, "traffic", &body).0
+        post_as(&node, user, "traffic", &body).0
     };
 
     let status_after = |errors| {

@@ -111,6 +111,11 @@ impl Drain {
             return false;
         }
 
+        // Only a registration ends the drain, and the next process at the address may have none.
+        if self.has_exited && !self.is_held && !is_registration {
+            return false;
+        }
+
         let label = client.label(INSTANCE_LABEL);
         if client.host() != self.host {
             // Containers on other hosts can have the same source, so it is released early.

@@ -94,6 +94,10 @@ pub struct Drain {
     sockets: BTreeSet<String>,
     /// Whether other sockets were open while the process ran. It may have reconnected over them.
     has_untracked_sockets: bool,
+    /// The time since which a draining process has had no connection.
+    absent_ms: Option<u64>,
+    /// Whether the stopped process has closed all its clients, so that later ones are another's.
+    has_exited: bool,
     /// The ID of the drained process, if it has one.
     process: Option<String>,
 }
@@ -252,11 +256,10 @@ impl Drain {
             let mut nodes = observation.nodes.iter();
             nodes.any(|node| node.silent_sockets.contains(socket))
         };
-        let is_gone = self.sockets.contains(SILENT_SOCKET)
-            && connections.is_empty()
-            && self
-                .silent_ms
-                .is_some_and(|ms| now_ms >= ms + STOPPED_RETENTION_MS);
+        let absent_ms = connections
+            .is_empty()
+            .then(|| self.absent_ms.unwrap_or(now_ms));
+        let is_gone = absent_ms.is_some_and(|ms| now_ms >= ms + STOPPED_RETENTION_MS);
 
         let is_same_process = process_ids(&connections).any(|id| Some(id) == self.process.as_ref());
         let successor = process_ids(&connections).find(|id| Some(*id) != self.process.as_ref());
@@ -268,6 +271,8 @@ impl Drain {
                 .take(SOCKETS_MAX)
                 .collect(),
             process: process.cloned(),
+            absent_ms: None,
+            has_exited: false,
             silent_ms: None,
             ..enter(DrainPhase::Draining)
         };
@@ -281,6 +286,7 @@ impl Drain {
                 Some(Self {
                     sockets: sockets.chain([SILENT_SOCKET.to_owned()]).collect(),
                     silent_ms: Some(now_ms),
+                    absent_ms: Some(now_ms),
                     ..self.clone()
                 })
             }
@@ -297,6 +303,7 @@ impl Drain {
                 let sockets = self.current_sockets(&connections, observation);
                 Some(Self {
                     hidden_ms: self.hidden_ms.or(is_hidden.then_some(now_ms)),
+                    absent_ms,
                     has_untracked_sockets: !self.open_sockets(&connections).is_subset(&sockets),
                     sockets,
                     ..self.clone()
@@ -319,7 +326,17 @@ impl Drain {
                 (self.warm_up_ms > 0).then(|| enter(DrainPhase::WarmingUp))
             }
             DrainPhase::Stopped => {
-                (self.is_held || elapsed_ms < STOPPED_RETENTION_MS).then(|| self.clone())
+                let is_complete = observation
+                    .nodes
+                    .iter()
+                    .all(|it| it.state == NodeState::Current);
+                let has_exited = is_complete
+                    && self.keepalive.is_some()
+                    && connections.iter().all(|it| is_registration(it));
+                (self.is_held || elapsed_ms < STOPPED_RETENTION_MS).then(|| Self {
+                    has_exited: self.has_exited || has_exited,
+                    ..self.clone()
+                })
             }
             DrainPhase::WarmingUp => (elapsed_ms < self.warm_up_ms).then(|| self.clone()),
         }

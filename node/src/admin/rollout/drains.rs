@@ -118,6 +118,7 @@ async fn start_drain(
 ) -> Result<(Drain, Observation), ApiError> {
     let (name, hosts) = locate_process(admin, name).await?;
 
+    let mut turn = None;
     for _ in 0..ATTEMPTS_MAX {
         let (routing, report) = observe_with_current_rules(admin, &hosts).await?;
         let drain = plan_drain(caller, (&routing, &report.observation), &name, options)?;
@@ -133,6 +134,9 @@ async fn start_drain(
         }
         if store_rules(admin, &routing, &rules).await? {
             return Ok((drain, report.observation));
+        }
+        if turn.is_none() {
+            turn = Some(admin.rollouts.drain_retries.lock().await);
         }
     }
     Err(contention_error())
@@ -178,7 +182,9 @@ fn plan_drain(
 
     // Repeating the request must not restart the wait for the callers' caches.
     let mut drains = routing.rules().drains.iter();
-    if let Some(existing) = drains.find(|it| it.id() == instance.id)
+    let shown = instance.drain.as_ref().filter(|_| shared_port.is_none());
+    let drain_id = shown.map_or(&instance.id, |status| &status.instance);
+    if let Some(existing) = drains.find(|it| it.id() == *drain_id)
         && let Some(advanced) = existing.advance(observation, unix_ms())
         && advanced.phase != DrainPhase::WarmingUp
     {
@@ -351,6 +357,10 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
         let instance = select_instance(&name, &describe_instances(&routing, &report.observation));
         let id = instance.ok().and_then(|it| Some(it.drain?.instance));
         matches.extend(drains.filter(|drain| Some(drain.id()) == id));
+    }
+
+    if matches.iter().any(|it| it.phase != DrainPhase::Stopped) {
+        matches.retain(|it| it.phase != DrainPhase::Stopped);
     }
 
     let drain = match matches[..] {

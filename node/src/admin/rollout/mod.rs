@@ -36,6 +36,8 @@ const ATTEMPTS_MAX: usize = 50;
 pub(crate) struct Rollouts {
     snapshots: starter::Snapshots,
     reports: Mutex<ReportTable>,
+    /// Queues the drains that have lost a race for the rules, as in a large deployment.
+    drain_retries: tokio::sync::Mutex<()>,
     /// The traffic of each active lane. It is empty unless this node supervises the lanes.
     measurements: Mutex<BTreeMap<String, traffic::Measurement>>,
 }

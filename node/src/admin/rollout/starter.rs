@@ -124,14 +124,19 @@ async fn poll_lanes(admin: Admin, call: ApiRequest) -> Reply<CallerLanes> {
     let mut snapshots = admin.rollouts.snapshots.current.subscribe();
     admin.rollouts.snapshots.demand.notify_one();
     loop {
-        let snapshot = timeout(START_TIMEOUT, snapshots.wait_for(Option::is_some)).await;
-        let snapshot = snapshot.ok().and_then(|it| it.ok()?.clone());
-        let snapshot = snapshot.filter(|_| is_current(&admin)).ok_or_else(|| {
-            ApiError::unavailable("the registry is disabled, still starting or cut off")
-        })?;
+        let snapshot = timeout(START_TIMEOUT, snapshots.wait_for(Option::is_some))
+            .await
+            .ok()
+            .and_then(|it| it.ok()?.clone())
+            .filter(|_| is_current(&admin))
+            .ok_or_else(|| {
+                ApiError::unavailable("the registry is disabled, still starting or cut off")
+            })?;
 
-        let readable = snapshot.services.iter();
-        let readable = readable.filter(|it| caller.read(service_item(process, &it.name)).is_ok());
+        let readable = snapshot
+            .services
+            .iter()
+            .filter(|it| caller.read(service_item(process, &it.name)).is_ok());
         let lanes = CallerLanes::derive(&snapshot.routing, process, readable);
         if lanes.version != request.version
             || timeout_at(deadline, snapshots.changed()).await.is_err()

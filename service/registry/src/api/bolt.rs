@@ -86,7 +86,8 @@ impl Drop for ClientConnection {
         }
 
         let client = self.shared.clients.borrow_mut().remove(&self.id);
-        let (shared, id) = (self.shared.clone(), self.id);
+        let shared = self.shared.clone();
+        let id = self.id;
         let disconnect =
             move || shared.update_registry(|registry, now| registry.handle_disconnect(id, now));
         if client.is_some_and(|client| client.is_moved) {

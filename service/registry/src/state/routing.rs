@@ -314,11 +314,12 @@ impl Registry {
     ) -> impl Iterator<Item = (&ServiceName, Vec<(String, Candidate)>)> {
         let is_placed =
             |it: &ListedInstance<'_>| !it.is_rpc() && !self.routing.place(it).is_in_base();
-        let ids = self.services.ids().into_iter();
-        let ids = ids.take_while(|_| !self.routing.is_empty());
-        let services = ids.map(|id| &self.services[id]);
 
-        services
+        self.services
+            .ids()
+            .into_iter()
+            .take_while(|_| !self.routing.is_empty())
+            .map(|id| &self.services[id])
             .filter(move |it| it.has_instance(is_placed))
             .map(|service| {
                 let entries = service.list_entries(self.controls.offline()).into_iter();
