@@ -82,19 +82,21 @@ test("a lane is created, edited, aborted and deleted", async (page) => {
 
 inBothLanguages(test)("a lane's page charts its errors beside the base's, and names its problems", async (page, t, language) => {
   const name = `charted-${language.toLowerCase()}`;
-  await node.api("POST", "/lanes", { name, members: [`release=${name}`], jobs: ["nightly"] });
+  await node.api("POST", "/lanes", { name, members: [`release=${name}`], jobs: [name] });
   await startInstance(name, { release: name });
   const calls = [name, "base"].map((lane, index) => ({ service: "stock", lane, requests: 8, errors: 2 - index, latency_buckets: [0, 8] }));
   const report = { process: { service: "order", host: node.host }, calls };
   await open(page, `/lanes/${name}`);
-  await shows(page, language === "en" ? "the job nightly does not exist" : "任务 nightly 不存在");
+  await shows(page, language === "en" ? `the job ${name} does not exist` : `任务 ${name} 不存在`);
 
   const chart = page.locator(".card", { has: page.getByRole("heading", { name: t("Error rate") }) });
-  await until("the chart", async () => {
+  const hasBothLines = async () => {
     await node.call(8848, "POST", "/nacos/diwan/v1/traffic", report);
-    const legend = await chart.innerText();
-    return legend.includes(name) && legend.includes(t("Base"));
-  });
+    const legend = await chart.getByRole("listitem").allInnerTexts();
+    return legend.length === 2 && /25/.test(legend[0]) && /12\.5/.test(legend[1]);
+  };
+  // The figures wait for the node's measurement, for its scrape, and for the chart's next step.
+  await until("the chart", hasBothLines, 120_000);
   await shows(row(page, name).first(), /25(\.0+)? ?%/);
   await node.api("DELETE", `/lanes/${name}?force=true`);
 });

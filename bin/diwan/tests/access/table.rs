@@ -110,6 +110,8 @@ fn every_http_route_in_the_source_is_in_the_table() {
     files.retain(|(file, _)| !file.ends_with("xxl_web/mod.rs"));
     // `a_token_acts_only_for_its_own_application` covers the job API of XXL-JOB 3.5.
     files.retain(|(file, _)| !file.ends_with("xxl_web/job_api.rs"));
+    // `starter.rs` covers the starter's routes, whose permissions depend on their bodies.
+    files.retain(|(file, _)| !file.ends_with("rollout/starter.rs"));
 
     // The admin API's routes are bound with `bind`, and their rows are generated from the same
     // table.

@@ -317,7 +317,6 @@ impl Registry {
 
         self.services
             .ids()
-            .into_iter()
             .take_while(|_| !self.routing.is_empty())
             .map(|id| &self.services[id])
             .filter(move |it| it.has_instance(is_placed))
