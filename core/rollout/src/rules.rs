@@ -3,7 +3,6 @@
 //! A change that returns an error leaves the record as it was.
 
 use std::collections::BTreeSet;
-
 use std::sync::Arc;
 
 use diwan_wire_admin::instances::{AppInstance, ConnectionKind};
@@ -245,7 +244,6 @@ impl Rules {
     }
 }
 
-/// Returns the valid selectors of a lane's members.
 /// Returns the namespaces of a lane's members, if each of its selectors names one.
 pub(crate) fn selected_namespaces(lane: &Lane) -> Option<BTreeSet<String>> {
     let namespaces = member_selectors(lane)
@@ -257,6 +255,7 @@ pub(crate) fn selected_namespaces(lane: &Lane) -> Option<BTreeSet<String>> {
     namespaces.collect()
 }
 
+/// Returns the valid selectors of a lane's members.
 pub(crate) fn member_selectors(lane: &Lane) -> Vec<Selector> {
     lane.members.iter().flat_map(|text| text.parse()).collect()
 }

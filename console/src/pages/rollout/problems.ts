@@ -1,4 +1,4 @@
-// Translations of `LaneStatus.problems`. The node sends the English texts itself.
+// Translations of `LaneStatus.problems`. The English messages are in `LaneStatus.warnings`.
 
 import type { LaneProblem, LaneProblemKind } from "../../lib/api";
 
