@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
+use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use diwan_core_net::admission::TelemetryMemoryError;
 use diwan_wire_otlp::Encoding;
@@ -33,6 +34,14 @@ impl From<TelemetryMemoryError> for SamplesError {
             TelemetryMemoryError::Busy => Self::Unavailable(error.to_string()),
         }
     }
+}
+
+/// Returns the origin of an OTLP request with these headers.
+pub fn export_origin(headers: &HeaderMap) -> ExportOrigin {
+    let user_agent = headers
+        .get(header::USER_AGENT)
+        .map(|value| value.as_bytes());
+    ExportOrigin::from_user_agent(user_agent.unwrap_or_default())
 }
 
 /// A running metrics store.

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use diwan_core_http::server::{DecompressError, content_encoding, decompress, otlp_error};
 use diwan_core_net::admission::TelemetryMemory;
-use diwan_service_role::SamplesError;
+use diwan_service_role::{SamplesError, export_origin};
 use diwan_wire_otlp::Encoding;
 use diwan_wire_samples::remote_write;
 
@@ -129,10 +129,7 @@ pub(super) async fn handle_otlp(
     let compression = content_encoding(&headers).to_owned();
 
     let request = move || decompress(&compression, body).map_err(from_decompress_error);
-    let user_agent = headers
-        .get(header::USER_AGENT)
-        .map(|value| value.as_bytes());
-    let origin = diwan_wire_samples::ExportOrigin::from_user_agent(user_agent.unwrap_or_default());
+    let origin = export_origin(&headers);
     match metrics.export_otlp(encoding, origin, request).await {
         Ok(response) => (
             [(header::CONTENT_TYPE, encoding.content_type())],

@@ -11,6 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 
 use diwan_core_net::admission::{BodyError, CLIENT_MEMORY, GrpcReader};
+use diwan_service_role::export_origin;
 use diwan_wire_otlp::{Encoding, RpcStatus};
 use diwan_wire_triple::{frame_message, names, success_trailers};
 use http_body_util::{BodyExt as _, Full};
@@ -82,7 +83,7 @@ async fn export_traces(State(observe): State<TraceService>, request: Request) ->
 }
 
 async fn export_metrics(State(observe): State<TraceService>, request: Request) -> Response {
-    let origin = super::ingest::export_origin(request.headers());
+    let origin = export_origin(request.headers());
     handle_unary(
         request,
         async move |message: Result<CompressedBody, IngestError>| {

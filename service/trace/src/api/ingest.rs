@@ -13,6 +13,7 @@ use axum::{Json, Router};
 use diwan_core_http::server::{
     DECOMPRESSED_BYTES_MAX, DecompressError, content_encoding, otlp_error,
 };
+use diwan_service_role::export_origin;
 use diwan_wire_otlp::metrics::ExportMetricsServiceResponse;
 use diwan_wire_otlp::{
     Encoding, ExportLogsPartialSuccess, ExportLogsServiceResponse, ExportTracePartialSuccess,
@@ -172,13 +173,6 @@ impl TraceService {
         let store = self.samples.get()?.ok_or(IngestError::NoMetrics)?;
         Ok(store.export(request, encoding, origin).await?)
     }
-}
-
-pub(super) fn export_origin(headers: &HeaderMap) -> ExportOrigin {
-    let user_agent = headers
-        .get(header::USER_AGENT)
-        .map(|value| value.as_bytes());
-    ExportOrigin::from_user_agent(user_agent.unwrap_or_default())
 }
 
 impl IngestError {
