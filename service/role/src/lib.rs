@@ -30,7 +30,9 @@ pub use cluster_view::{Availability, ClusterView, SettingsByNode};
 pub use descriptor::RoleDescriptor;
 pub use epoch::Epoch;
 pub use local_config::{ConfigDetails, ConfigService, ConfigValue, LiveRelease, LocalConfig};
-pub use local_metrics::{LocalMetrics, MetricsService, OwnMetrics, SamplesError, export_origin};
+pub use local_metrics::{
+    LocalMetrics, MetricsService, OwnMetrics, SamplesError, TimeZoneSource, export_origin,
+};
 pub use local_registry::{
     CloseCause, LocalRegistry, NacosConfirmedPush, NacosPeer, NacosPush, OwnInstance,
     RegisteredInstance, RegistryService, STARTER_PATH,

@@ -15,6 +15,9 @@ use crate::{MailService, Notifier, Task};
 /// Returns the node's own metrics in the OpenMetrics format, or `None` while it shuts down.
 pub type OwnMetrics = Box<dyn Fn() -> Task<'static, Option<String>> + Send + Sync>;
 
+/// Returns the name of the cluster's time zone, if it has one.
+pub type TimeZoneSource = Box<dyn Fn() -> Option<String> + Send + Sync>;
+
 /// The reason why no sample of a request was stored.
 #[derive(Debug, thiserror::Error)]
 pub enum SamplesError {
@@ -72,6 +75,8 @@ pub struct LocalMetrics {
     pub own: OnceLock<OwnMetrics>,
     /// It is set before any role starts, if the scheduler is on and has a mail server.
     pub mailer: OnceLock<Arc<dyn MailService>>,
+    /// The zone of the times in notifications. It is set when the scheduler has started.
+    pub time_zone: Arc<OnceLock<TimeZoneSource>>,
 }
 
 impl LocalMetrics {

@@ -273,6 +273,10 @@ impl Config {
             .map_err(RoleError::io("the scheduler's thread"))?
             .with_settings(zone.as_ref(), self.token_manages_jobs);
 
+        let scheduler = jobs.clone();
+        let cluster_zone = Box::new(move || scheduler.cluster_zone());
+        let _ = node.metrics.time_zone.set(cluster_zone);
+
         let access = JobAccess {
             users: node.users.clone(),
             login: Login::for_cluster_users(&node.users, self.login),

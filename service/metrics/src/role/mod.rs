@@ -116,6 +116,7 @@ impl Config {
             mailer: node.metrics.mailer.get().cloned(),
             chat_proxy: self.parse_chat_proxy()?,
             config: node.config.clone(),
+            time_zone: node.metrics.time_zone.clone(),
         };
         diwan_core_cold::spawn(log.run(metrics.clone(), node.clone(), intervals, context));
 

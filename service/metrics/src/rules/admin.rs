@@ -332,7 +332,10 @@ async fn test_receiver(metrics: Metrics, call: ApiRequest) -> Reply<TestResult> 
         "This is a test notification",
     );
 
-    let notifications = [Notification::new(standalone_alert(alarm), None)];
+    let notifications = [Notification {
+        time_zone: metrics.notification_context().cluster_zone(),
+        ..Notification::new(standalone_alert(alarm), None)
+    }];
     let mut last_error = None;
     for address in addresses_of(&settings) {
         if let Err(error) = receiver.send(address, &notifications).await {

@@ -13,6 +13,7 @@ use diwan_storage_log::{LogTime, SnapshotWriter};
 use diwan_storage_service_host::{Context, Output, Service, State, json};
 use diwan_wire_admin::alerts::{Paging, ReceiverKind, ReceiverSettings, Silence};
 use diwan_wire_hash::fnv1a;
+use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use super::file::RULES_MAX;
@@ -97,6 +98,9 @@ pub(super) struct Notification {
     /// A description of that service's latest configuration release.
     #[serde(skip)]
     pub(super) last_release: String,
+    /// The zone in which a message shows the alert's times, or `None` for UTC.
+    #[serde(skip)]
+    pub(super) time_zone: Option<TimeZone>,
 }
 
 /// The reason why a message has an alert, in the order in which a message lists them.

@@ -14,7 +14,7 @@ use crate::state::{Command, Import, Job, Scheduler};
 
 impl Jobs {
     /// Returns the value of `job.zone`, or else the zone that is stored in the log.
-    pub(in crate::api) fn cluster_zone(&self) -> Option<String> {
+    pub(crate) fn cluster_zone(&self) -> Option<String> {
         let stored = || self.with_state(|scheduler| scheduler.zone().map(str::to_owned));
         let configured = self.configured_zone.as_deref().map(str::to_owned);
         configured.or_else(stored)

@@ -120,7 +120,7 @@ impl Leader {
         robots.entry(url.to_owned()).or_insert_with(create).clone()
     }
 
-    /// Gives an alert its latest annotations, the external labels and the link to its chart.
+    /// Gives an alert its latest annotations, the external labels, its chart and the time zone.
     fn complete_notification(
         &self,
         notification: &Notification,
@@ -147,6 +147,7 @@ impl Leader {
             chart_url: expression
                 .map(|expression| context.chart_url(expression))
                 .unwrap_or_default(),
+            time_zone: context.cluster_zone(),
             ..notification.clone()
         }
     }

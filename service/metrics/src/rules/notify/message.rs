@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use diwan_core_cold::ColdSort as _;
 use diwan_wire_admin::alerts::ReceiverKind;
+use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use crate::rules::notification_log::group_of;
@@ -149,15 +150,25 @@ fn indent_lines(text: &str) -> String {
 /// Converts users' text to complete lines of a message.
 pub(super) type TextFormat = fn(&str) -> String;
 
-pub(super) fn format_minute(time_ms: i64) -> String {
+/// Formats a time with its offset, because an abbreviation such as CST names several zones.
+pub(super) fn format_minute(time_ms: i64, zone: Option<&TimeZone>) -> String {
     let time = jiff::Timestamp::from_millisecond(time_ms).unwrap_or_default();
-    time.strftime("%F %H:%M UTC").to_string()
+    let local = time.to_zoned_datetime(zone.cloned().unwrap_or(TimeZone::UTC));
+    let format = if local.offset().is_zero() {
+        "%F %H:%M UTC"
+    } else {
+        "%F %H:%M UTC%:z"
+    };
+    local.strftime(format).to_string()
 }
 
 /// Returns a line with an alert's summary, labels and start, and a second one with its description.
 pub(super) fn describe_alert(
     Notification {
-        alert, resolved_ms, ..
+        alert,
+        resolved_ms,
+        time_zone,
+        ..
     }: &Notification,
     format_text: TextFormat,
 ) -> String {
@@ -177,7 +188,7 @@ pub(super) fn describe_alert(
     if let Some(fired_ms) = alert.fired_ms.filter(|_| resolved_ms.is_none()) {
         first_line.insert_str(
             first_line.len() - 1,
-            &format!(" since {}", format_minute(fired_ms)),
+            &format!(" since {}", format_minute(fired_ms, time_zone.as_ref())),
         );
     }
 

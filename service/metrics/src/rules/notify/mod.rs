@@ -9,11 +9,12 @@ pub(super) mod plan;
 pub(super) mod receiver;
 mod service;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use diwan_core_http::client::Proxy;
-use diwan_service_role::{Alarm, LocalConfig, MailService, Notifier, Task};
+use diwan_service_role::{Alarm, LocalConfig, MailService, Notifier, Task, TimeZoneSource};
 use diwan_storage_service_host::SubmitError;
+use jiff::tz::TimeZone;
 
 use super::state::{Alert, Command};
 use super::{RuleError, alerting};
@@ -28,9 +29,16 @@ pub(crate) struct NotificationContext {
     pub(crate) mailer: Option<Arc<dyn MailService>>,
     pub(crate) chat_proxy: Option<Proxy>,
     pub(crate) config: Arc<LocalConfig>,
+    pub(crate) time_zone: Arc<OnceLock<TimeZoneSource>>,
 }
 
 impl NotificationContext {
+    /// Returns the cluster's time zone, if it has one.
+    pub(super) fn cluster_zone(&self) -> Option<TimeZone> {
+        let name = self.time_zone.get()?()?;
+        TimeZone::get(&name).ok()
+    }
+
     /// Returns the URL of the console's chart of an expression.
     fn chart_url(&self, expression: &str) -> String {
         let query = String::from_iter(form_urlencoded::byte_serialize(expression.as_bytes()));

@@ -59,7 +59,7 @@ pub(super) fn describe_services(context: &NotificationContext, notifications: &m
             );
         }
         if let Some(Some(release)) = releases.get(&key) {
-            let time = format_minute(release.at_ms.cast_signed());
+            let time = format_minute(release.at_ms.cast_signed(), notification.time_zone.as_ref());
             notification.last_release = format!(
                 "{} #{} by {} at {time}",
                 release.name, release.number, release.author

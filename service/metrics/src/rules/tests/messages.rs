@@ -303,6 +303,22 @@ fn a_receiver_selects_alerts_by_labels_and_state() {
 }
 
 #[test]
+fn a_message_shows_its_times_in_the_zone_of_the_cluster() {
+    for (zone, start) in [
+        ("Asia/Shanghai", "2023-11-15 06:12 UTC+08:00"),
+        ("America/New_York", "2023-11-14 17:12 UTC-05:00"),
+        ("UTC", "2023-11-14 22:12 UTC"),
+    ] {
+        let notification = Notification {
+            time_zone: jiff::tz::TimeZone::get(zone).ok(),
+            ..build_notification("Down", "a", "a is down", false)
+        };
+        let text = chat_text(WeCom, &[&notification]);
+        assert!(text.ends_with(&format!(" since {start}")), "{text}");
+    }
+}
+
+#[test]
 fn chats_and_emails_have_the_description_and_the_links() {
     let mut notification = build_notification("Down", "a", "a is down", false);
     notification.chart_url = "https://diwan/#/metrics?query=up".to_owned();
