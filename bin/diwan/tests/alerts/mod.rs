@@ -355,6 +355,17 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     let webhook_messages = messages.iter().filter(|(path, _)| path == "/hook");
     let statuses = Vec::from_iter(webhook_messages.map(|(_, body)| &body["status"]));
     assert_eq!(statuses, ["firing", "firing", "resolved"]);
+
+    // Another file with the same name replaces the rules, and the command reports that.
+    let put_rules = |text: &str| {
+        let path = file("shop.yml", text);
+        let (code, _, warning) = server.node.cli(&["metrics", "rules", "put", &path]);
+        assert_eq!(code, 0, "{warning}");
+        warning
+    };
+    assert_eq!(put_rules(RULES), "");
+    let warning = put_rules(&RULES.replace("alert: Errors", "alert: Other"));
+    assert!(warning.contains("removed Errors, which"), "{warning}");
 }
 
 #[test]

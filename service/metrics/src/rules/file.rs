@@ -284,3 +284,10 @@ pub fn check_rule_file(text: &str) -> Result<usize, FileError> {
         .map(|group| group.rules.len())
         .sum())
 }
+
+/// Returns the names of the rules in a file. An invalid file has none.
+pub fn rule_names(text: &str) -> BTreeSet<String> {
+    let groups = parse_rule_file(text).unwrap_or_default().into_iter();
+    let rules = groups.flat_map(|group| group.rules);
+    rules.map(|rule| rule.name).collect()
+}

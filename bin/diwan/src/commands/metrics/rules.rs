@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use diwan_core_terminal::time::format_time;
 use diwan_core_terminal::{columns, format_count, read_text, replace_control_chars};
+use diwan_service_metrics::rules::{check_rule_file, rule_names};
 use diwan_wire_admin::alerts::{ActiveAlert, AlertList, RuleFile, RuleKind, RuleList, RuleStatus};
 use serde_json::json;
 
@@ -54,9 +55,31 @@ pub(super) enum Command {
 /// Reads and validates a rule file. Returns its text and the number of its rules.
 fn read_rule_file(file: &Path) -> Result<(String, usize)> {
     let text = read_text(file)?;
-    let count = diwan_service_metrics::rules::check_rule_file(&text)
-        .map_err(|error| format!("{}: {error}", file.display()))?;
+    let count = check_rule_file(&text).map_err(|error| format!("{}: {error}", file.display()))?;
     Ok((text, count))
+}
+
+/// Stores a rule file, and warns of the rules that this removes. The files of two teams often have
+/// the same name, such as `alerts.yml`.
+fn put_rule_file(api: Api<'_>, name: &str, file: &Path) -> Result {
+    let (text, count) = read_rule_file(file)?;
+    let previous: Option<RuleFile> = api.get(&["rules", name]).fetch_if_exists()?;
+    let previous_names = previous.map(|it| rule_names(&it.text)).unwrap_or_default();
+    let removed = Vec::from_iter(&previous_names - &rule_names(&text));
+
+    let request = api.put(&["rules", name]).json(&RuleFile { text });
+    request.print_confirmation(format!(
+        "Stored the rule file {name} with {}",
+        format_count(count, "rule")
+    ))?;
+
+    if !removed.is_empty() {
+        print_warnings(&[format!(
+            "removed {}, which the previous file {name} had; to keep two files, store one with --name",
+            removed.join(", ")
+        )]);
+    }
+    Ok(())
 }
 
 impl Command {
@@ -76,12 +99,7 @@ impl Command {
                     .or(stem)
                     .ok_or("specify the name of the rule file with --name")?;
 
-                let (text, count) = read_rule_file(&file)?;
-                let request = api.put(&["rules", name]).json(&RuleFile { text });
-                request.print_confirmation(format!(
-                    "Stored the rule file {name} with {}",
-                    format_count(count, "rule")
-                ))
+                put_rule_file(api, name, &file)
             }
             Self::Delete { name } => api
                 .delete(&["rules", &name])
