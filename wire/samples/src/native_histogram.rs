@@ -98,6 +98,19 @@ impl Histogram {
     }
 }
 
+/// Formats a bound as Prometheus 3 formats that of a classic histogram. A sender can have both forms
+/// of one histogram, and a quantile would count a bucket with two spellings twice.
+///
+/// Source: prometheus/prometheus:model/labels/float.go
+fn format_bound(bound: f64) -> String {
+    let scientific = format!("{bound:e}");
+    let (digits, exponent) = scientific.split_once('e').unwrap_or_default();
+    match exponent.parse::<i32>() {
+        Ok(exponent @ (..-4 | 6..)) => format!("{digits}e{exponent:+03}"),
+        _ => format!("{bound:?}"),
+    }
+}
+
 /// Adds the series of a histogram with these labels. The last one is the bucket `+Inf`.
 pub(crate) fn add_histogram(
     message: &[u8],
@@ -124,11 +137,10 @@ pub(crate) fn add_histogram(
         return Ok(());
     };
 
-    // Prometheus 3 gives the same bounds of a classic histogram a decimal point.
     let count = histogram.count_int as f64 + histogram.count_float;
     let buckets = buckets
         .into_iter()
-        .map(|(bound, total)| ("_bucket", format!("{bound:?}"), total));
+        .map(|(bound, total)| ("_bucket", format_bound(bound), total));
     let all_series = [
         ("_sum", String::new(), histogram.sum),
         ("_count", String::new(), count),

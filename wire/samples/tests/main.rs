@@ -297,13 +297,20 @@ fn a_native_histogram_keeps_its_count_sum_and_buckets() {
         assert!(exponential.contains(&line), "{line}: {exponential:?}");
     }
 
-    let bounds = [0.1_f64, 5.0, 7.0].map(f64::to_le_bytes);
-    let custom = decode(&[&[0x20, 105, 0x82, 1, 24], bounds.as_flattened()].concat());
-    let expected = [("0.1", 1), ("5.0", 4), ("7.0", 4), ("+Inf", 6)];
-    assert_eq!(
-        custom[2..],
-        expected.map(|(bound, count)| format!("h_seconds_bucket{{le=\"{bound}\"}} {count}@9"))
-    );
+    // Each bound is spelled as Prometheus 3 spells it in the classic form of the histogram.
+    for [first, second, third] in [
+        ["0.1", "5.0", "7.0"],
+        ["2.5e-05", "0.0001", "999999.0"],
+        ["1e+06", "1.048576e+06", "1e+100"],
+    ] {
+        let bounds = [first, second, third].map(|it| it.parse::<f64>().unwrap().to_le_bytes());
+        let custom = decode(&[&[0x20, 105, 0x82, 1, 24], bounds.as_flattened()].concat());
+        let expected = [(first, 1), (second, 4), (third, 4), ("+Inf", 6)];
+        assert_eq!(
+            custom[2..],
+            expected.map(|(bound, count)| format!("h_seconds_bucket{{le=\"{bound}\"}} {count}@9"))
+        );
+    }
 }
 
 #[test]
