@@ -26,6 +26,7 @@ mod directory;
 mod head;
 mod index;
 mod maintenance;
+mod native_histograms;
 mod retention;
 mod series_limits;
 mod store;

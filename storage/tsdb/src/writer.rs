@@ -9,8 +9,7 @@ use std::time::Instant;
 
 use diwan_storage_spool::RecordWriter;
 use diwan_wire_samples::{
-    Batch, DropReason, Drops, Exemplar, METRIC_NAME, RenamedSeries, STALE_MARKER, Sample, Series,
-    key,
+    Batch, DropReason, Drops, Exemplar, RenamedSeries, STALE_MARKER, Sample, Series, key,
 };
 use foldhash::fast::RandomState;
 use tokio::sync::oneshot;
@@ -18,6 +17,7 @@ use tokio::sync::oneshot;
 use crate::deltas::accumulate_delta;
 use crate::directory::wal_path;
 use crate::head::{Head, SharedHead};
+use crate::native_histograms::{find_all_parts, find_last_bucket};
 use crate::store::{StoreState, WriterActivity};
 use crate::wal::RecordBuilder;
 use crate::{SampleTap, Selection, StoreError};
@@ -234,6 +234,15 @@ impl SampleWriter {
             head.appended_ms = *now_ms;
             for series in batch.series() {
                 let id = head.find_series(series.key, likely_id);
+                if let [marker] = series.samples
+                    && marker.is_stale()
+                    && self
+                        .last_sample(&head, id, &series)
+                        .is_none_or(|last| last.is_stale())
+                    && self.end_histogram(&mut head, series.key, *marker, *now_ms, &mut group)
+                {
+                    continue;
+                }
                 likely_id = self
                     .add_series_samples(&mut head, id, series, *now_ms, (&mut group, &mut drops))
                     .map_or(likely_id, |id| id + 1);
@@ -327,11 +336,34 @@ impl SampleWriter {
 
         let id = head.find_series(series.key, 0);
         let last = self.last_sample(head, id, &series);
-        let last_used_ms = renamed.last_used_ms.min(marker.time_ms - 1);
+        let last_used_ms = renamed.last_used_ms.min(marker.time_ms.saturating_sub(1));
         if last.is_some_and(|last| !last.is_stale() && last.time_ms <= last_used_ms) {
             // The sender has not sent the marker, so its response does not report a rejection.
             self.add_series_samples(head, id, series, now_ms, (group, &mut Drops::default()));
         }
+    }
+
+    /// Passes a stale marker on to the series of the native histogram with this key. Returns false
+    /// if there is no such histogram.
+    fn end_histogram(
+        &mut self,
+        head: &mut Head,
+        histogram_key: &str,
+        marker: Sample,
+        now_ms: i64,
+        group: &mut SyncGroup,
+    ) -> bool {
+        let parts = find_all_parts(head, histogram_key);
+        for id in &parts {
+            // A series with a sample at the marker's time continues as that of a classic histogram.
+            let part = RenamedSeries {
+                key: head.series[*id as usize].key.to_string(),
+                last_used_ms: marker.time_ms,
+                replaced_ms: marker.time_ms,
+            };
+            self.end_renamed_series(head, &part, now_ms, group);
+        }
+        !parts.is_empty()
     }
 
     /// Adds the valid samples of a series. Returns its ID, if the head has the series afterwards.
@@ -410,18 +442,6 @@ impl SampleWriter {
         }
         id
     }
-}
-
-/// Returns the bucket `+Inf` into which a native histogram was converted. Prometheus sends its
-/// exemplars separately, under the histogram's own name.
-fn find_last_bucket(head: &Head, histogram_key: &str) -> Option<u32> {
-    let name = format!("{}_bucket", key::label(histogram_key, METRIC_NAME));
-    let others = key::labels(histogram_key).filter(|(label, _)| *label != METRIC_NAME);
-    let mut labels = Vec::from_iter(others.chain([(METRIC_NAME, &*name), ("le", "+Inf")]));
-
-    let mut bucket_key = String::new();
-    key::encode(&mut labels, &mut bucket_key).ok()?;
-    head.find_series(&bucket_key, 0)
 }
 
 /// The meaning of a sample that is not newer than the last one of its series.

@@ -430,6 +430,45 @@ async fn an_exemplar_under_the_name_of_a_native_histogram_belongs_to_its_last_bu
 }
 
 #[tokio::test]
+async fn a_stale_marker_under_the_name_of_a_native_histogram_ends_only_its_series() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open_store(directory.path());
+    let ended = [
+        r#"h_bucket{job="a", le="+Inf"}"#,
+        r#"h_bucket{job="a", le="0.5"}"#,
+        r#"h_count{job="a"}"#,
+        r#"h_sum{job="a"}"#,
+        // This gauge shares its name with a classic histogram.
+        r#"g{job="a"}"#,
+    ];
+    let continued = [
+        r#"g_bucket{job="a", le="+Inf"}"#,
+        r#"h_bucket{job="a", le="+Inf", path="/"}"#,
+        r#"h_bucket{job="b", le="+Inf"}"#,
+    ];
+    let lines = ended.iter().chain(&continued);
+    let page = String::from_iter(lines.map(|series| format!("{series} 1\n")));
+    append_text(&store, &page, START).await;
+
+    let mut markers = Batch::default();
+    for name in ["h", "g"] {
+        markers.start(&mut [("__name__", name), ("job", "a")]);
+        markers.push(Sample {
+            time_ms: START + 1,
+            value: diwan_wire_samples::STALE_MARKER,
+        });
+    }
+    assert_eq!(store.append(markers, START + 1).await.unwrap().total(), 0);
+
+    let (series, _) = read_series_values(&store, &select_all());
+    assert_eq!(series.len(), ended.len() + continued.len());
+    for (name, values) in series {
+        let has_marker = values.last().unwrap().is_nan();
+        assert_eq!(has_marker, ended.contains(&&*name), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn the_limit_ratio_reaches_one_when_the_memory_of_a_job_is_used_up() {
     let directory = tempfile::tempdir().unwrap();
     let options = Options {
