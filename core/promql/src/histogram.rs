@@ -7,7 +7,7 @@ use crate::math::out_of_range_result;
 use crate::vector::{Groups, Row, Sink, Slot, Steps};
 use crate::{Annotation, Labels, METRIC_NAME, QueryError};
 
-const UPPER_BOUND_LABEL: &str = "le";
+pub(crate) const UPPER_BOUND_LABEL: &str = "le";
 /// Relative difference between the counts of two buckets that is treated as a rounding error.
 const TOLERANCE: f64 = 1e-12;
 
@@ -130,7 +130,7 @@ impl Evaluator<'_> {
 
         // The series that differ only in `le` are the buckets of one histogram.
         let mut histograms = Groups::default();
-        for Row { labels, values, .. } in self.collect_rows(vector, steps)? {
+        for Row { labels, values, .. } in self.collect_buckets(vector, steps)? {
             let text = labels.get(UPPER_BOUND_LABEL);
             let Ok(upper_bound) = text.parse::<f64>() else {
                 let message =

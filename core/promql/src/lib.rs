@@ -22,6 +22,7 @@ mod go_regex;
 mod histogram;
 mod labels;
 mod math;
+mod native_histogram;
 mod over_time;
 mod partial;
 mod query;
