@@ -217,3 +217,18 @@ async fn a_scrape_beyond_a_limit_of_its_job_fails() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_target_that_hangs_for_its_whole_interval_is_scraped_at_each_interval() {
+    let address = serve_on_loopback(Router::new().fallback(std::future::pending::<()>)).await;
+    let (node, _directory) = start_scraping_node().await;
+    let job = format!("- {{job_name: a, static_configs: [{{targets: ['{address}']}}]}}");
+    apply_jobs(&node, &job).await;
+
+    // The range is shorter than two intervals.
+    let counts = async || {
+        node.query_values("count_over_time(up[900ms] offset 1s)")
+            .await
+    };
+    eventually_value_async(counts, |counts| *counts == [2.0]).await;
+}

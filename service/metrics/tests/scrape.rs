@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use axum::Router;
@@ -108,6 +109,30 @@ async fn bad_targets_are_reported_and_do_not_affect_a_good_one() {
 
     node.wait_for_values("a or up{job!='good'} + 5", &[1.0, 5.0, 5.0, 5.0])
         .await;
+}
+
+#[tokio::test]
+async fn hanging_targets_do_not_keep_others_waiting_until_their_timeout() {
+    static WAITING_REQUESTS: AtomicUsize = AtomicUsize::new(0);
+    struct WaitingRequest;
+    impl Drop for WaitingRequest {
+        fn drop(&mut self) {
+            WAITING_REQUESTS.fetch_sub(1, Relaxed);
+        }
+    }
+    let hang = async || {
+        WAITING_REQUESTS.fetch_add(1, Relaxed);
+        let _request = WaitingRequest;
+        std::future::pending::<()>().await
+    };
+
+    let node = start_single_node(|_| {}).await;
+    let address = serve_on_loopback(Router::new().fallback(hang)).await;
+    let paths = Vec::from_iter((0..300).map(|index| format!("job{index}")));
+    spawn_scraping(&node, &address, &paths);
+
+    let waiting_requests = async || WAITING_REQUESTS.load(Relaxed);
+    eventually_value_async(waiting_requests, |count| *count >= paths.len()).await;
 }
 
 #[tokio::test]

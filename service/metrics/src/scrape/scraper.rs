@@ -2,6 +2,7 @@
 //!
 //! Source: prometheus/prometheus:scrape/scrape.go
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -38,8 +39,11 @@ const SUMMARY_METRICS: [&str; 5] = [
     "scrape_series_added",
 ];
 
-/// The responses that are being received or wait to be decoded. The limit bounds their memory.
+/// The responses that are being received or wait to be decoded. The limit spreads a burst of them.
 static DOWNLOAD_PERMITS: Semaphore = Semaphore::const_new(256);
+/// The time after which a download continues without its permit, so that targets that hang do not
+/// delay the others. The memory budget still limits its response.
+const PERMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The work of this node for a target.
 #[derive(Clone)]
@@ -174,7 +178,7 @@ impl Scraper {
     ) -> Result<(DecodedBatch, PageCounts), ScrapeError> {
         let target = self.target.clone();
         let mut page_memory = self.metrics.reserve_memory(TelemetryWork::Ingestion);
-        let _permit = match target.source {
+        let mut permit = match target.source {
             ScrapeSource::Http(..) => DOWNLOAD_PERMITS.acquire().await.ok(),
             _ => None,
         };
@@ -182,9 +186,15 @@ impl Scraper {
         let start = Instant::now();
         let page = match &target.source {
             ScrapeSource::Http(endpoint, client) => {
-                download_page(&target, endpoint, client, &mut page_memory)
-                    .await
-                    .map_err(ScrapeError::from)
+                let mut download = pin!(download_page(&target, endpoint, client, &mut page_memory));
+                let result = match tokio::time::timeout(PERMIT_TIMEOUT, &mut download).await {
+                    Ok(result) => result,
+                    Err(_) => {
+                        drop(permit.take());
+                        download.await
+                    }
+                };
+                result.map_err(ScrapeError::from)
             }
             ScrapeSource::Own(local) => read_own_page(local).await.map_err(ScrapeError::from),
             ScrapeSource::OverLimit(_) => Err(ScrapeError::TargetLimit),
@@ -282,7 +292,7 @@ impl Scraper {
             .to_string();
     }
 
-    /// Returns the time of the next scrape.
+    /// Returns the time of the next scrape. It can be slightly in the past.
     ///
     /// The times depend only on the target. Scrapes are thus spread over the interval, their
     /// timestamps compress well, and two nodes that overlap during a move store the same ones.
@@ -292,10 +302,13 @@ impl Scraper {
 
         // A timer can fire just before the wall clock reaches its time.
         let was_set_back = self.last_time_ms - now_ms >= interval_ms;
-        let after_ms = if was_set_back {
+        let after_ms = if was_set_back || self.last_time_ms == 0 {
             now_ms
         } else {
-            now_ms.max(self.last_time_ms)
+            // A scrape whose timeout equals the interval ends just after the time of the next one.
+            // Skipping that one would halve the samples of an outage.
+            let overrun_ms_max = (interval_ms / 4).min(PAUSE_MIN.as_millis() as i64);
+            (now_ms - overrun_ms_max).max(self.last_time_ms)
         };
         let wait_ms = interval_ms - (after_ms - offset_ms).rem_euclid(interval_ms);
 
@@ -329,7 +342,7 @@ impl Scraper {
 
             let now_ms = now_ms();
             let time_ms = self.next_time_ms(now_ms);
-            let pause = Duration::from_millis((time_ms - now_ms) as u64);
+            let pause = Duration::from_millis((time_ms - now_ms).max(0) as u64);
             match tokio::time::timeout(pause, assignment.changed()).await {
                 Ok(Ok(())) => continue,
                 Ok(Err(_)) => break false,
