@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Instant;
 
-use diwan_core_promql::{Matcher, Operator};
+use diwan_core_promql::{Matcher, Operator, STALE_MARKER};
 use diwan_service_role::SamplesError;
 use diwan_storage_tsdb::{FUTURE_MS_MAX, Selection, StoreError};
 use diwan_wire_hash::fnv1a;
@@ -26,6 +26,10 @@ use crate::service::now_ms;
 const REMEMBERED_REQUESTS: usize = 50_000;
 /// The period in which the owner looks for a newer total. A node's own total is at most this old.
 const TOTAL_AGE_MS_MAX: i64 = 130 * 60_000;
+/// A delta that starts within this time after a total directly continues it.
+const CONTIGUOUS_MS_MAX: i64 = 1_000;
+/// The period that a delta without a start is assumed to cover. Senders report at least once a minute.
+const ASSUMED_PERIOD_MS: i64 = 90_000;
 
 /// The time for which an owner may store a request. It is shorter than the timeout after which the
 /// next owner gets the request, so a node that was paused does not add the deltas again.
@@ -192,6 +196,58 @@ fn total_matchers(batch: &Batch) -> Vec<Matcher> {
     matchers.into_iter().flatten().collect()
 }
 
+/// The newest totals of a sender's series.
+#[derive(Default)]
+struct KnownTotals {
+    by_key: BTreeMap<String, Sample>,
+    /// Whether a node has not responded. It may have newer totals.
+    is_incomplete: bool,
+}
+
+/// Makes each delta that does not directly continue a known total start a new one at zero.
+///
+/// A node that does not respond may have added the deltas in between, or even this one. Any older
+/// total after that node's would look like a counter reset, and its whole value like an increase.
+fn restart_interrupted_totals(batch: &Batch, totals: &mut BTreeMap<String, Sample>) -> Batch {
+    let mut restarted = Batch::default();
+    for series in batch.series() {
+        let (Some(delta), Some(first)) = (series.delta, series.samples.first()) else {
+            restarted.push_series(series);
+            continue;
+        };
+
+        let assumed_start_ms = first.time_ms.saturating_sub(ASSUMED_PERIOD_MS);
+        let start_ms = delta.start_ms.unwrap_or(assumed_start_ms);
+        let total = totals.get_mut(series.key);
+        if first.is_stale()
+            || total
+                .as_ref()
+                .is_some_and(|total| start_ms <= total.time_ms + CONTIGUOUS_MS_MAX)
+        {
+            restarted.push_series(series);
+            continue;
+        }
+
+        if let Some(total) = total {
+            total.time_ms += 1;
+            total.value = STALE_MARKER;
+        }
+
+        // The zero and the new total follow the time at which the missing node may have a sample.
+        let mut samples = series.samples.to_vec();
+        samples[0].time_ms = first.time_ms.saturating_add(2);
+        restarted.push_series(Series {
+            samples: &samples,
+            delta: Some(&Delta {
+                start_ms: Some(first.time_ms),
+                ..*delta
+            }),
+            ..series
+        });
+    }
+    restarted
+}
+
 impl Metrics {
     /// Stores a batch that has deltas. All series of a sender go to its owner, so that the other
     /// nodes have nothing to return when the owner asks them for newer totals.
@@ -300,10 +356,10 @@ impl Metrics {
         }
     }
 
-    /// Returns the newest totals of a sender's series, if another node has any of them. Returns
-    /// `None` if this node is cut off.
-    async fn newest_totals(&self, batch: &Batch) -> Option<BTreeMap<String, Sample>> {
-        let mut totals = BTreeMap::<String, Sample>::new();
+    /// Returns the newest totals of a sender's series, if another node has any of them or does not
+    /// respond. Returns `None` if this node is cut off.
+    async fn newest_totals(&self, batch: &Batch) -> Option<KnownTotals> {
+        let mut totals = KnownTotals::default();
         let other_nodes = self.peers.others.borrow().len();
         if other_nodes == 0 || !batch.has_deltas() {
             return Some(totals);
@@ -313,19 +369,20 @@ impl Metrics {
         let selection = Selection::new(&total_matchers(batch), range_ms);
         let request = PeerRequest::LastSamples((&selection).into());
         let mut responses: Vec<Vec<(String, WireSample)>> = self.gather_from_others(&request).await;
-        if responses.len() < other_nodes && !self.has_majority_since(Instant::now()).await {
+        totals.is_incomplete = responses.len() < other_nodes;
+        if totals.is_incomplete && !self.has_majority_since(Instant::now()).await {
             return None;
         }
 
         // This node's own total can be newer although it is no longer in the head.
-        if responses.iter().any(|samples| !samples.is_empty()) {
+        if totals.is_incomplete || responses.iter().any(|samples| !samples.is_empty()) {
             let own = self.respond_from_store(request).await;
             responses.extend(own.and_then(|body| serde_json::from_slice(&body).ok()));
         }
 
         for (key, sample) in responses.into_iter().flatten() {
             let sample = from_wire_sample(sample);
-            let newest = totals.entry(key).or_insert(sample);
+            let newest = totals.by_key.entry(key).or_insert(sample);
             if sample.time_ms > newest.time_ms {
                 *newest = sample;
             }
@@ -344,14 +401,18 @@ impl Metrics {
         }
 
         let hash = content_hash(&batch);
-        let totals = totals.unwrap_or_else(|| {
+        let mut totals = totals.unwrap_or_else(|| {
             batch = into_own_series(&batch, &self.peers.own_name);
-            BTreeMap::new()
+            KnownTotals::default()
         });
+        if totals.is_incomplete {
+            batch = restart_interrupted_totals(&batch, &mut totals.by_key);
+        }
+
         let is_new = self.recent_deltas.lock().insert(hash);
         batch.update_deltas(|key, delta| {
             delta.is_new |= is_new;
-            delta.previous = totals.get(key).copied();
+            delta.previous = totals.by_key.get(key).copied();
         });
 
         let result = self.store.append(batch, now_ms()).await;

@@ -152,8 +152,12 @@ async fn deltas_through_a_load_balancer_add_up_also_while_nodes_fail() {
         time_ms += 2_000;
     }
 
-    // The increase is summed by hand, because `increase` extrapolates.
-    let data = nodes[0]
+    assert_eq!(sum_order_increases(&nodes[0]).await, 360);
+}
+
+/// Returns the exact increase of `orders_total`. The function `increase` extrapolates.
+async fn sum_order_increases(node: &TestNode) -> u64 {
+    let data = node
         .get_data("query", &[("query", "orders_total[5m]")])
         .await;
     let points = data["result"][0]["values"].as_array().unwrap().iter();
@@ -162,7 +166,66 @@ async fn deltas_through_a_load_balancer_add_up_also_while_nodes_fail() {
     let increases = totals
         .windows(2)
         .map(|pair| pair[1].checked_sub(pair[0]).unwrap_or(pair[1]));
-    assert_eq!(increases.sum::<u64>(), 360, "{totals:?}");
+    increases.sum()
+}
+
+#[tokio::test]
+async fn a_repeated_failure_of_the_owner_counts_no_delta_twice() {
+    let network = TestNetwork::default();
+    let names = ["a", "b", "c"];
+    let mut nodes = Vec::new();
+    for name in names {
+        nodes.push(network.start_node(name, &names, |_| {}).await);
+    }
+
+    let mut time_ms = now_ms() - 200_000;
+    let mut export = async |node: &TestNode| {
+        let mut delta = delta_counter(time_ms + 5_000, 10);
+        delta["sum"]["dataPoints"][0]["startTimeUnixNano"] = json!(time_ms * 1_000_000);
+        time_ms += 5_000;
+        assert_eq!(export_otlp_metric(node, delta).await.1, "{}");
+    };
+
+    // Each node is down twice, for two of three requests.
+    for index in [0, 1, 2, 0, 1, 2] {
+        export(&nodes[index]).await;
+        let stopped = network.0.lock().remove(names[index]).unwrap();
+        export(&nodes[(index + 1) % 3]).await;
+        export(&nodes[(index + 2) % 3]).await;
+        network.0.lock().insert(names[index].to_owned(), stopped);
+    }
+
+    assert_eq!(sum_order_increases(&nodes[0]).await, 180);
+}
+
+#[tokio::test]
+async fn an_owner_that_hangs_after_storing_a_delta_repeats_only_that_delta() {
+    let names = ["a", "b", "c"];
+    for hanging in 0..names.len() {
+        let network = TestNetwork::default();
+        let mut nodes = Vec::new();
+        for name in names {
+            nodes.push(network.start_node(name, &names, |_| {}).await);
+        }
+
+        let start_ms = now_ms() - 100_000;
+        let export = async |step: i64, value| {
+            let time_ms = start_ms + step * 5_000;
+            let mut delta = delta_counter(time_ms + 5_000, value);
+            delta["sum"]["dataPoints"][0]["startTimeUnixNano"] = json!(time_ms * 1_000_000);
+            export_otlp_metric(&nodes[(hanging + 1) % 3], delta).await;
+        };
+
+        export(0, 1_000).await;
+        export(1, 10).await;
+        let stopped = network.0.lock().remove(names[hanging]).unwrap();
+        export(1, 10).await;
+        export(2, 10).await;
+        network.0.lock().insert(names[hanging].to_owned(), stopped);
+
+        let increase = sum_order_increases(&nodes[0]).await;
+        assert!(matches!(increase, 1_020 | 1_030), "{hanging}: {increase}");
+    }
 }
 
 #[tokio::test]
