@@ -59,6 +59,8 @@ pub(super) struct EvaluationScope<'a> {
     pub(super) loss_ms: Option<i64>,
     /// If the rule reads only scraped series, the time that other nodes need to continue them.
     pub(super) takeover: Option<Duration>,
+    /// The time at which this node started.
+    pub(super) started_ms: i64,
 }
 
 /// Shortens the values so that they fit in [`PAIRS_BYTES_MAX`]. Short values are kept whole.
@@ -225,6 +227,10 @@ impl TrackedAlerts {
         };
         let is_doubtful = next.is_result_doubtful(scope);
 
+        // After a restart, the result can rest on samples from before the downtime, in which the
+        // duration of a pending alert may have passed.
+        let is_starting = (0..rule.for_ms.min(GRACE_MS)).contains(&(time_ms - scope.started_ms));
+
         // An alert in the result fires once its duration has passed, unless a gap may have caused it.
         for (id, mut alert) in current {
             let previous = logged.get(&id);
@@ -232,7 +238,8 @@ impl TrackedAlerts {
                 self.resumed_active_ms(id, logged_alert, time_ms)
             });
             alert.fired_ms = previous.and_then(|logged_alert| logged_alert.fired_ms);
-            if alert.fired_ms.is_none() && time_ms - alert.active_ms >= rule.for_ms {
+            if alert.fired_ms.is_none() && time_ms - alert.active_ms >= rule.for_ms && !is_starting
+            {
                 let began_in_gap = next
                     .gap_ms
                     .is_some_and(|(first_ms, _)| alert.active_ms >= first_ms);

@@ -403,6 +403,7 @@ impl Leader {
                     unconfirmed: &unconfirmed,
                     loss_ms: self.metrics.last_loss_ms(),
                     takeover: takeover.map(|time| time + query_offset),
+                    started_ms: self.started_ms,
                 };
                 tracked = Arc::new(tracked.advance(alerting, &logged, alerts, &scope));
                 self.record_transition(

@@ -36,6 +36,8 @@ pub(super) struct Leader {
     pub(super) metrics: Metrics,
     pub(super) host: Host<RulesLedger>,
     epoch: u64,
+    /// The time at which this node started, which can be long before this leadership.
+    pub(super) started_ms: i64,
     pub(super) intervals: RuleIntervals,
     /// Rules have their own permits, so that the queries of dashboards cannot delay them.
     pub(super) evaluators: Arc<Semaphore>,
@@ -51,6 +53,7 @@ impl Leader {
         metrics: Metrics,
         host: Host<RulesLedger>,
         epoch: u64,
+        started_ms: i64,
         intervals: RuleIntervals,
     ) -> Self {
         let evaluators = Arc::new(Semaphore::new(CONCURRENT_EVALUATIONS_MAX));
@@ -58,6 +61,7 @@ impl Leader {
             metrics,
             host,
             epoch,
+            started_ms,
             intervals,
             evaluators,
             rules: Mutex::default(),

@@ -164,6 +164,7 @@ impl UnopenedLog {
     ) {
         let Self(state, mut signals) = self;
         node.until_member(LOG_NAME).await;
+        let started_ms = crate::service::now_ms();
 
         // The loop below reads each signal of the log first, and then passes it on to the host.
         let (forward, forwarded) = mpsc::unbounded_channel::<Signal<RulesLedger>>();
@@ -203,6 +204,7 @@ impl UnopenedLog {
                         metrics.clone(),
                         host.clone(),
                         *epoch,
+                        started_ms,
                         intervals,
                     ));
                     leader_tasks = JoinSet::new();

@@ -52,6 +52,7 @@ struct Scenario {
     loss_ms: Option<i64>,
     takeover: Option<Duration>,
     unconfirmed: BTreeSet<u64>,
+    started_ms: i64,
     writes: usize,
 }
 
@@ -122,6 +123,7 @@ impl Scenario {
             unconfirmed: &self.unconfirmed,
             loss_ms: self.loss_ms,
             takeover: self.takeover,
+            started_ms: self.started_ms,
         };
         self.tracked = self.tracked.advance(&self.rule, &logged, alerts, &scope);
         let (changed, ended) = self.tracked.differences_from_log(&logged);
@@ -241,6 +243,19 @@ fn a_new_leader_continues_the_alerts_and_waits_for_samples() {
         scenario.queued_seconds(),
         [(30, None), (30, Some(2_000 + GRACE_S))]
     );
+}
+
+#[test]
+fn after_a_restart_a_pending_alert_waits_for_new_samples() {
+    for (for_s, wait_s) in [(50, 50), (900, GRACE_S)] {
+        let mut scenario = Scenario::new(for_s, 0);
+        scenario.evaluate_at(0, true, &[]);
+        scenario.fail_over();
+        scenario.started_ms = 1_000_000;
+
+        let states = [1, wait_s - 1, wait_s].map(|s| scenario.evaluate_at(1_000 + s, true, &[]));
+        assert_eq!(states, ["pending", "pending", "firing"], "{for_s}");
+    }
 }
 
 #[test]
