@@ -22,8 +22,12 @@ use crate::rules::selector::{AlertSelector, InvalidSelector, SentLabels};
 use crate::rules::state::{Notification, StringPairs};
 use crate::service::now_ms;
 
-const REQUEST_LIMITS: Limits =
-    Limits::new(Duration::from_secs(10), 1 << 20).with_connect_timeout(Duration::from_secs(5));
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A webhook may place a call or open a ticket before it responds, and does so again for each retry.
+/// The timeout is below that of `diwan metrics receivers test`.
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(45);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of the settings of one receiver.
 const SETTINGS_BYTES_MAX: usize = 16 << 10;
 const REPEAT_MS_MIN: u64 = 60_000;
@@ -341,10 +345,16 @@ impl Receiver {
             .uri(path)
             .header(header::CONTENT_TYPE, "application/json");
 
+        let timeout = match self.settings.kind {
+            ReceiverKind::Webhook => WEBHOOK_TIMEOUT,
+            _ => REQUEST_TIMEOUT,
+        };
+        let limits = Limits::new(timeout, RESPONSE_BYTES_MAX).with_connect_timeout(CONNECT_TIMEOUT);
+
         let body = body.to_string().into();
         let error = match self
             .client
-            .send(&endpoint.origin, request, body, REQUEST_LIMITS)
+            .send(&endpoint.origin, request, body, limits)
             .await
         {
             Ok(response) => return self.interpret_response(response.status(), response.body()),

@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use diwan_service_role::DeliveryError;
@@ -7,6 +8,7 @@ use diwan_wire_admin::alerts::ReceiverKind::{
 };
 use diwan_wire_admin::alerts::{Paging, ReceiverSettings};
 use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::rules::notify::chat::{chat_text, text_bytes_max};
 use crate::rules::notify::message::{email_content, split_into_messages};
@@ -398,4 +400,31 @@ fn only_a_new_alert_mentions_people_and_a_label_cannot_mention_all() {
 
     alert.novelty = Novelty::Known;
     assert_eq!(body(DingTalk, &alert).get("at"), None);
+}
+
+#[tokio::test]
+async fn a_webhook_may_take_half_a_minute_to_respond() {
+    let skip_half_a_minute = async || {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(30)).await;
+        tokio::time::resume();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let settings = ReceiverSettings {
+        url: format!("http://{}/", listener.local_addr().unwrap()),
+        ..receiver_settings(Webhook, "")
+    };
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.read_u8().await.unwrap();
+        skip_half_a_minute().await;
+        let response = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+        stream.write_all(response).await.unwrap();
+        stream.read_to_end(&mut Vec::new()).await
+    });
+
+    let receiver = Receiver::new("ops", settings, Default::default()).unwrap();
+    let notifications = [build_notification("A", "a", "", false)];
+    assert_eq!(receiver.send("", &notifications).await, Ok(()));
 }
