@@ -8,6 +8,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use diwan_testkit::{Node, Signal, eventually, eventually_value, free_address, raw_http_request};
 use parking_lot::{Mutex, MutexGuard};
@@ -434,6 +435,45 @@ fn a_new_leader_delivers_the_pending_notification_and_reports_the_lost_node() {
             body.contains("may be outdated") && body.contains("cart")
         });
     servers[0].wait_for_series(r#"diwan_metrics_series"#, 1);
+}
+
+#[test]
+fn a_leader_that_was_paused_sends_nothing_without_a_majority() {
+    let root = tempfile::tempdir().unwrap();
+    let mock = MockEndpoint::start();
+    let ids = [(); 3].map(|()| free_address());
+    let mut servers = Vec::from_iter(
+        ids.iter()
+            .map(|id| MetricsNode::start(root.path(), id, &ids.join(","), &mock)),
+    );
+    servers[0].node.wait_for_ready();
+    servers[0].node.wait_for_upgrade();
+
+    let group_wait = Duration::from_secs(5);
+    let url = format!("{}/hook", mock.url);
+    let receiver =
+        json!({ "kind": "webhook", "url": url, "group_wait_ms": group_wait.as_millis() });
+    servers[0].put("receivers/ops", &receiver);
+    servers[0].put("rules/shop", &json!({ "text": RULES }));
+    mock.state().page = "errors{part=\"cart\"} 1\n".to_owned();
+    servers[0].wait_for_firing("cart has 1 errors");
+    servers[0].wait_for_series(r#"count_over_time(ALERTS{alertstate="firing"}[1m])%3E1"#, 1);
+
+    // The leader cannot know whether the others have replaced it during its pause.
+    let leader = servers[0].wait_for_leader();
+    servers.sort_by_key(|server| server.node.id != leader);
+    servers[0].node.signal(Signal::STOP);
+    servers[1..]
+        .iter_mut()
+        .for_each(|server| server.node.kill());
+    std::thread::sleep(group_wait);
+    let earlier_messages = mock.state().messages.clone();
+
+    servers[0].node.signal(Signal::CONT);
+    servers[0]
+        .node
+        .wait_for_text("GET /metrics/v1/alerts", "may be outdated");
+    assert_eq!(mock.state().messages, earlier_messages);
 }
 
 #[test]

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::plan::{GroupMemory, Planner, Update};
 use super::receiver::Receiver;
 use super::service::describe_services;
+use crate::rules::SUBMIT_TIMEOUT;
 use crate::rules::catalog::RuleCatalog;
 use crate::rules::leader::{Leader, RETRY_INTERVAL};
 use crate::rules::state::{Alert, Notification, fingerprint};
@@ -170,8 +171,14 @@ impl Leader {
                 describe_services(&self.metrics.notification_context(), &mut notifications);
             }
 
-            // Only the updates of a chat share a message, and a chat has one address.
-            let sending = receiver.send(&updates[0].address, &notifications);
+            let sending = async {
+                // A leader that was paused may have a successor, which has sent newer messages.
+                // The barrier makes it learn of that, and the end of its leadership stops this task.
+                while !self.host.read_barrier(SUBMIT_TIMEOUT).await {}
+
+                // Only the updates of a chat share a message, and a chat has one address.
+                receiver.send(&updates[0].address, &notifications).await
+            };
             let result = match robot {
                 Some(robot) => send_in_turn(&robot, sending).await,
                 None => sending.await,
