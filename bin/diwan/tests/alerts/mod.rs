@@ -7,6 +7,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -367,6 +368,50 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
     assert_eq!(put_rules(RULES), "");
     let warning = put_rules(&RULES.replace("alert: Errors", "alert: Other"));
     assert!(warning.contains("removed Errors, which"), "{warning}");
+
+    // The warning has the command that restores the previous file.
+    let restore = warning.split('`').nth(1).unwrap();
+    let (code, _, second_warning) = server.cli(restore.strip_prefix("diwan ").unwrap());
+    assert_eq!(code, 0, "{second_warning}");
+    assert_eq!(server.cli_ok("metrics rules get shop"), RULES);
+    for text in [&warning, &second_warning] {
+        let copy = text.split(' ').find(|word| word.contains("diwan-rules-"));
+        fs::remove_file(copy.unwrap()).unwrap();
+    }
+}
+
+#[test]
+#[ignore = "needs script(1)"]
+fn a_terminal_asks_before_all_rules_of_a_file_are_replaced() {
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let server = MetricsNode::start(root.path(), &id, &id, &MockEndpoint::start());
+    server.wait_for_leader();
+    server.put("rules/shop", &json!({ "text": RULES }));
+
+    let other_rules = "groups: [{name: a, rules: [{alert: Other, expr: other}]}]\n";
+    let path = root.path().join("shop.yml");
+    fs::write(&path, other_rules).unwrap();
+    let command = format!(
+        "{} metrics rules put {} --admin {}",
+        env!("CARGO_BIN_EXE_diwan"),
+        path.display(),
+        server.node.admin
+    );
+
+    for (keys, expected) in [("n\n", RULES), ("y\n", other_rules)] {
+        let mut script = Command::new("script");
+        script.args(["-qfec", &command, "/dev/null"]);
+        script.env("TMPDIR", root.path());
+        script.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = script.spawn().unwrap();
+        let mut keyboard = child.stdin.take().unwrap();
+        keyboard.write_all(keys.as_bytes()).unwrap();
+
+        let shown = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
+        assert!(shown.contains("Errors, shop:errors. Continue?"), "{shown}");
+        assert_eq!(server.cli_ok("metrics rules get shop"), expected);
+    }
 }
 
 #[test]

@@ -1,10 +1,15 @@
 //! `diwan metrics rules` and `diwan metrics alerts`.
 
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use diwan_core_terminal::time::format_time;
-use diwan_core_terminal::{columns, format_count, read_text, replace_control_chars};
+use diwan_core_terminal::{
+    ask_confirmation, columns, format_count, read_text, replace_control_chars,
+};
 use diwan_service_metrics::rules::{check_rule_file, rule_names};
 use diwan_wire_admin::alerts::{ActiveAlert, AlertList, RuleFile, RuleKind, RuleList, RuleStatus};
 use serde_json::json;
@@ -28,6 +33,9 @@ pub(super) enum Command {
         /// Name under which the file is stored; the default is its name without the extension
         #[arg(long)]
         name: Option<String>,
+        /// Do not ask for confirmation before replacing a file of which no rule would remain
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Delete a rule file, and resolve its alerts
     Delete {
@@ -59,26 +67,65 @@ fn read_rule_file(file: &Path) -> Result<(String, usize)> {
     Ok((text, count))
 }
 
-/// Stores a rule file, and warns of the rules that this removes. The files of two teams often have
-/// the same name, such as `alerts.yml`.
-fn put_rule_file(api: Api<'_>, name: &str, file: &Path) -> Result {
+/// Writes the text of a rule file to a new file in the temporary directory, and returns its path.
+fn save_copy(name: &str, text: &str) -> io::Result<PathBuf> {
+    let file_name = format!("diwan-rules-{name}-{}.yml", diwan_core_clock::unix_ms());
+    let path = std::env::temp_dir().join(file_name);
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path)?;
+    file.write_all(text.as_bytes())?;
+    Ok(path)
+}
+
+/// Preserves the text of a rule file that is about to be replaced, and returns how to restore it.
+fn preserve_rule_file(name: &str, text: &str) -> String {
+    match save_copy(name, text) {
+        Ok(path) => format!(
+            "to restore the previous file, run `diwan metrics rules put {} --name {name}`",
+            path.display()
+        ),
+        Err(error) => {
+            text.lines()
+                .for_each(|line| eprintln!("{}", replace_control_chars(line)));
+            format!("the previous file is printed above, because it cannot be saved: {error}")
+        }
+    }
+}
+
+/// Stores a rule file. If that removes rules, it warns of them and keeps the previous text. The
+/// files of two teams often have the same name, such as `alerts.yml`.
+fn put_rule_file(api: Api<'_>, name: &str, file: &Path, is_confirmed: bool) -> Result {
     let (text, count) = read_rule_file(file)?;
     let previous: Option<RuleFile> = api.get(&["rules", name]).fetch_if_exists()?;
-    let previous_names = previous.map(|it| rule_names(&it.text)).unwrap_or_default();
+    let previous_text = previous.map(|it| it.text).unwrap_or_default();
+    let previous_names = rule_names(&previous_text);
     let removed = Vec::from_iter(&previous_names - &rule_names(&text));
+
+    let mut warnings = Vec::new();
+    if !removed.is_empty() {
+        let list = removed.join(", ");
+        let advice = "to keep two files, store one with --name";
+        let question =
+            format!("This removes all rules of the stored file {name}: {list}. Continue?");
+        if removed.len() == previous_names.len() && !is_confirmed && !ask_confirmation(&question)? {
+            return Err(format!("cancelled; {advice}").into());
+        }
+
+        warnings.push(format!(
+            "removed {list}, which the previous file {name} had; {advice}"
+        ));
+        warnings.push(preserve_rule_file(name, &previous_text));
+    }
 
     let request = api.put(&["rules", name]).json(&RuleFile { text });
     request.print_confirmation(format!(
         "Stored the rule file {name} with {}",
         format_count(count, "rule")
     ))?;
-
-    if !removed.is_empty() {
-        print_warnings(&[format!(
-            "removed {}, which the previous file {name} had; to keep two files, store one with --name",
-            removed.join(", ")
-        )]);
-    }
+    print_warnings(&warnings);
     Ok(())
 }
 
@@ -89,7 +136,7 @@ impl Command {
             Self::Get { name } => api
                 .get(&["rules", &name])
                 .print(|file: RuleFile| file.text.replace("\r\n", "\n")),
-            Self::Put { file, name } => {
+            Self::Put { file, name, yes } => {
                 let stem = file
                     .file_stem()
                     .and_then(|stem_text| stem_text.to_str())
@@ -99,7 +146,7 @@ impl Command {
                     .or(stem)
                     .ok_or("specify the name of the rule file with --name")?;
 
-                put_rule_file(api, name, &file)
+                put_rule_file(api, name, &file, yes)
             }
             Self::Delete { name } => api
                 .delete(&["rules", &name])
