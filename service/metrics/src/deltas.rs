@@ -356,12 +356,19 @@ impl Metrics {
         }
     }
 
-    /// Returns the newest totals of a sender's series, if another node has any of them or does not
-    /// respond. Returns `None` if this node is cut off.
+    /// Returns the newest totals of a sender's series, if the writer may not have them. Returns
+    /// `None` if this node is cut off.
     async fn newest_totals(&self, batch: &Batch) -> Option<KnownTotals> {
         let mut totals = KnownTotals::default();
         let other_nodes = self.peers.others.borrow().len();
-        if other_nodes == 0 || !batch.has_deltas() {
+
+        // A delta from before this process may be a repetition, and its total only in a block.
+        let recovered_until_ms = self.store.recovered_until_ms();
+        let may_be_repeated = batch.series().any(|series| {
+            let first = series.samples.first();
+            series.delta.is_some() && first.is_some_and(|it| it.time_ms <= recovered_until_ms)
+        });
+        if other_nodes == 0 && !may_be_repeated || !batch.has_deltas() {
             return Some(totals);
         }
 
@@ -375,7 +382,8 @@ impl Metrics {
         }
 
         // This node's own total can be newer although it is no longer in the head.
-        if totals.is_incomplete || responses.iter().any(|samples| !samples.is_empty()) {
+        let is_shared = totals.is_incomplete || responses.iter().any(|it| !it.is_empty());
+        if is_shared || may_be_repeated {
             let own = self.respond_from_store(request).await;
             responses.extend(own.and_then(|body| serde_json::from_slice(&body).ok()));
         }
@@ -386,6 +394,12 @@ impl Metrics {
             if sample.time_ms > newest.time_ms {
                 *newest = sample;
             }
+        }
+
+        // The writer has the later totals, and can tell a repetition of those from a second sender.
+        if !is_shared {
+            let is_recovered = |total: &Sample| total.time_ms <= recovered_until_ms;
+            totals.by_key.retain(|_, total| is_recovered(total));
         }
         Some(totals)
     }

@@ -24,7 +24,7 @@ pub struct TestNetwork(pub Arc<Mutex<BTreeMap<String, Metrics>>>);
 
 pub struct TestNode {
     pub metrics: Metrics,
-    _directory: TempDir,
+    pub directory: TempDir,
 }
 
 pub fn now_ms() -> i64 {
@@ -86,10 +86,7 @@ impl TestNetwork {
 
         let metrics = Metrics::open(options, peers).await.unwrap();
         self.0.lock().insert(name.to_owned(), metrics.clone());
-        TestNode {
-            metrics,
-            _directory: directory,
-        }
+        TestNode { metrics, directory }
     }
 }
 

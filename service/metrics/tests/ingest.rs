@@ -122,6 +122,35 @@ async fn a_delta_that_is_repeated_next_to_a_newer_gauge_counts_once() {
 }
 
 #[tokio::test]
+async fn deltas_that_are_repeated_after_a_restart_count_once_if_they_are_in_a_block() {
+    let start_ms = now_ms() - 10_000;
+    let delta = |step: i64| delta_counter(start_ms + step * 1_000, 10);
+    let stopped = start_single_node(|_| {}).await;
+    for step in 0..3 {
+        export_otlp_metric(&stopped, delta(step)).await;
+    }
+
+    // A shutdown turns a log of this size into a block.
+    let padding = "x".repeat(10_000);
+    let lines = (0..1_000).map(|id| format!("large{{id=\"{id}\",text=\"{padding}\"}} 1\n"));
+    let text = String::from_iter(lines);
+    assert_eq!(stopped.remote_write(&text, start_ms).await.0, 204);
+    stopped.metrics.close().await;
+
+    let directory = stopped.directory.path().into();
+    let node = start_single_node(|options| options.store.directory = directory).await;
+    for step in [1, 2, 3] {
+        export_otlp_metric(&node, delta(step)).await;
+    }
+
+    // The only reset is that to the zero before the last delta.
+    let total = "max_over_time(orders_total[1m]) + orders_total";
+    assert_eq!(node.query_values(total).await, [30.0 + 10.0]);
+    let samples = node.query_values("count_over_time(orders_total[1m])").await;
+    assert_eq!(samples, [6.0]);
+}
+
+#[tokio::test]
 async fn deltas_through_a_load_balancer_add_up_also_while_nodes_fail() {
     let network = TestNetwork::default();
     let names = ["a", "b", "c"];

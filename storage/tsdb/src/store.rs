@@ -92,6 +92,16 @@ impl SampleStorage {
         let full = self.full_heads.iter().map(|(_, head)| head);
         full.chain([&self.head]).cloned().collect()
     }
+
+    /// Returns the time of the newest sample in the heads and the last block.
+    fn last_time_ms(&self) -> i64 {
+        let heads = self.heads();
+        let head_times = heads
+            .iter()
+            .filter_map(|head| Some(head.read().range_ms?.1));
+        let block_time = self.blocks.last().map(|block| block.last_ms);
+        head_times.chain(block_time).max().unwrap_or(i64::MIN)
+    }
 }
 
 #[derive(Default)]
@@ -108,6 +118,7 @@ pub(crate) struct StoreState {
     parts: Mutex<SampleStorage>,
     pub(crate) counters: Counters,
     corrupt_at_open: u64,
+    recovered_until_ms: i64,
     pub(crate) wal_bytes: AtomicU64,
     pub(crate) queued_bytes: AtomicUsize,
     pub(crate) is_stopping: AtomicBool,
@@ -230,16 +241,14 @@ impl Store {
         } = recover_store(&options.directory)?;
 
         let head = parts.head.clone();
-        let replayed_until_ms = head
-            .read()
-            .range_ms
-            .map_or(i64::MIN, |(_, last_ms)| last_ms);
+        let replayed_until_ms = parts.last_time_ms();
         let shared = Arc::new(StoreState {
             options,
             writer: Mutex::default(),
             parts: Mutex::new(parts),
             counters: Counters::default(),
             corrupt_at_open: corrupt,
+            recovered_until_ms: replayed_until_ms,
             wal_bytes: wal.bytes().into(),
             queued_bytes: AtomicUsize::new(0),
             is_stopping: AtomicBool::new(false),
@@ -432,6 +441,11 @@ impl Store {
         }
 
         (exemplars, warnings)
+    }
+
+    /// Returns the time of the newest sample that an earlier process has stored, or `i64::MIN`.
+    pub fn recovered_until_ms(&self) -> i64 {
+        self.shared.recovered_until_ms
     }
 
     /// Returns false while the disk hangs or fails. It does not block.

@@ -134,7 +134,13 @@ impl SampleWriter {
     }
 
     fn forget_series(&mut self, selection: &Selection) -> io::Result<()> {
+        // The head may be too young to have all series. Their totals must survive this rotation.
+        let earlier_samples = self.carried_samples.clone();
         self.rotate_head()?;
+        for (key, sample) in earlier_samples {
+            self.carried_samples.entry(key).or_insert(sample);
+        }
+
         self.carried_samples
             .retain(|key, _| !selection.matches(key));
         Ok(())
