@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::harness::{TestNode, serve_on_loopback, start_single_node};
+use crate::harness::{TestNode, now_ms, serve_on_loopback, start_single_node};
 use crate::scrape::{active_targets, wait_for_targets};
 
 /// Starts a node, and returns it with the directory of the files that it may read.
@@ -81,7 +81,7 @@ async fn probes_are_relabelled_and_a_changed_file_applies_without_a_restart() {
         1
     );
 
-    // The removed site and the series with the former labels end at once.
+    // The removed site and the series with the former labels end.
     let options = "honor_labels: true\n  metric_relabel_configs: [{source_labels: [__name__], regex: noise, action: drop}]";
     apply_jobs(&node, &job("https://shop", options)).await;
     node.wait_for_values("probe_success{job='own', instance='https://shop'}", &[1.0])
@@ -91,6 +91,33 @@ async fn probes_are_relabelled_and_a_changed_file_applies_without_a_restart() {
         &[1.0, 2.0],
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_target_with_a_new_path_continues_its_series_without_a_gap() {
+    let router = Router::new()
+        .route("/old", get("kept 1\ndropped 1"))
+        .route("/new", get("kept 2"));
+    let address = serve_on_loopback(router).await;
+    let job = |path: &str| {
+        format!(
+            "- {{job_name: a, scrape_interval: 2s, metrics_path: {path}, static_configs: [{{targets: ['{address}']}}]}}"
+        )
+    };
+
+    let (node, _directory) = start_scraping_node().await;
+    apply_jobs(&node, &job("/old")).await;
+    node.wait_for_values("kept", &[1.0]).await;
+    let changed_ms = now_ms();
+    apply_jobs(&node, &job("/new")).await;
+    node.wait_for_values("kept", &[2.0]).await;
+    node.wait_for_values("dropped", &[]).await;
+
+    let range_ms = now_ms() - changed_ms;
+    for name in ["kept", "up"] {
+        let gaps = format!("count_over_time(absent({name})[{range_ms}ms:5ms])");
+        assert_eq!(node.query_values(&gaps).await, [0.0; 0], "{name}");
+    }
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //!
 //! Source: prometheus/prometheus:scrape/scrape.go
 
+use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,9 +11,12 @@ use axum::http::{HeaderName, header};
 use diwan_core_http::client::{self, Limits};
 use diwan_core_http::server::content_encoding;
 use diwan_core_net::admission::{TelemetryMemory, TelemetryWork};
+use diwan_core_promql::{Matcher, Operator};
 use diwan_service_role::{LocalMetrics, SamplesError};
 use diwan_storage_spool::Endpoint;
+use diwan_storage_tsdb::Selection;
 use diwan_wire_samples::{Batch, METRIC_NAME, STALE_MARKER, Sample};
+use serde::de::IgnoredAny;
 use tokio::sync::{Semaphore, watch};
 
 use super::client::{FetchError, TargetClient};
@@ -23,6 +27,7 @@ use super::{PAGE_BYTES_MAX, TargetReport};
 use crate::Metrics;
 use crate::download::DownloadError;
 use crate::ingest::DecodedBatch;
+use crate::peers::PeerRequest;
 use crate::service::now_ms;
 
 const FIRST_OWN_SCRAPE_MS: i64 = 2_000;
@@ -30,6 +35,9 @@ const ACCEPT: &str = "application/openmetrics-text;version=1.0.0;escaping=allow-
     text/plain;version=1.0.0;escaping=allow-utf-8;q=0.6,text/plain;version=0.0.4;q=0.5,*/*;q=0.1";
 /// A timer that is later than this shows that the node's process was paused.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// Maximum wait for a target that continues the series of a removed one. Instant queries ignore
+/// older samples anyway.
+const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The series that describe each scrape.
 const SUMMARY_METRICS: [&str; 5] = [
     "up",
@@ -227,14 +235,7 @@ impl Scraper {
         batch
     }
 
-    /// Stores the values of [`SUMMARY_METRICS`] and the samples with one sync. Returns the reason why
-    /// samples were dropped.
-    async fn store_scrape(
-        &self,
-        time_ms: i64,
-        summary_values: [f64; 5],
-        samples: Batch,
-    ) -> Option<String> {
+    fn summary_batch(&self, time_ms: i64, summary_values: [f64; 5]) -> Batch {
         let mut summary = Batch::default();
         for (name, value) in SUMMARY_METRICS.into_iter().zip(summary_values) {
             let labels = self
@@ -245,6 +246,18 @@ impl Scraper {
             summary.start(&mut Vec::from_iter(labels.chain([(METRIC_NAME, name)])));
             summary.push(Sample { time_ms, value });
         }
+        summary
+    }
+
+    /// Stores the values of [`SUMMARY_METRICS`] and the samples with one sync. Returns the reason why
+    /// samples were dropped.
+    async fn store_scrape(
+        &self,
+        time_ms: i64,
+        summary_values: [f64; 5],
+        samples: Batch,
+    ) -> Option<String> {
+        let summary = self.summary_batch(time_ms, summary_values);
 
         // The summary is first, so that it gets its series before a flood reaches the limit.
         let store_summary = self.metrics.store.append(summary, now_ms());
@@ -364,9 +377,48 @@ impl Scraper {
 
         self.metrics.targets.lock().reports.remove(&self.id);
         if is_removed && self.last_time_ms != 0 {
-            let time_ms = now_ms().max(self.last_time_ms + 1);
-            let stale = self.mark_all_stale(time_ms);
-            self.store_scrape(time_ms, [STALE_MARKER; 5], stale).await;
+            self.end_series().await;
         }
+    }
+
+    /// Marks the series of a removed target as stale, unless another target continues them. That
+    /// happens if only the URL has changed, or if the target returns.
+    async fn end_series(&mut self) {
+        let time_ms = now_ms().max(self.last_time_ms + 1);
+        // A successor starts its first scrape within one interval, and finishes it within another.
+        tokio::time::sleep(SUCCESSOR_WAIT_MAX.min(2 * self.target.interval)).await;
+
+        let continued = self.find_continued_series().await;
+        let summary = self.summary_batch(time_ms, [STALE_MARKER; 5]);
+        let page = self.mark_all_stale(time_ms);
+        let mut markers = Batch::default();
+        for series in summary.series().chain(page.series()) {
+            if !continued.contains(series.key) {
+                markers.push_series(series);
+            }
+        }
+
+        let source = self.target.source_name();
+        let _ = self.metrics.store_batch(source, markers).await;
+    }
+
+    /// Returns the keys of the series with this target's labels that have a sample after its last
+    /// scrape, on any node. A series that this misses only gets a gap in its history, because the
+    /// marker is older than its next sample.
+    async fn find_continued_series(&self) -> HashSet<String> {
+        let labels = self.target.labels.iter();
+        let matchers = Vec::from_iter(
+            labels.filter_map(|(name, value)| Matcher::new(name, Operator::Equal, value).ok()),
+        );
+        let selection = Selection::new(&matchers, self.last_time_ms + 1..=i64::MAX);
+        let (responses, _) = self
+            .metrics
+            .gather_from_all_nodes::<Vec<(String, IgnoredAny)>>(PeerRequest::LastSamples(
+                (&selection).into(),
+            ))
+            .await;
+
+        let samples = responses.into_iter().flat_map(|(_, samples)| samples);
+        samples.map(|(key, _)| key).collect()
     }
 }
