@@ -133,3 +133,39 @@ fn prometheus_yml_applies_on_every_node_and_without_a_leader() {
     servers[0].wait_for_series("after_restart{job=\"file\"}", 1);
     assert!(servers[0].cli_ok("metrics targets").contains("file"));
 }
+
+#[test]
+fn rules_that_move_to_another_group_or_file_keep_their_alerts_and_series() {
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let mock = MockEndpoint::start();
+    let server = MetricsNode::start(root.path(), &id, &id, &mock);
+    server.node.wait_for_ready();
+    server.node.wait_for_upgrade();
+
+    let put_rules = |name: &str, text: &str| {
+        let path = root.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        server.cli_ok(&format!("metrics rules put {} --yes", path.display()));
+    };
+    let wait_for_errors = |count: u32| {
+        mock.state().page = format!("errors{{part=\"cart\"}} {count}\n");
+        server.wait_for_firing(&format!("cart has {count} errors"))["activeAt"].take()
+    };
+
+    put_rules("shop.yml", RULES);
+    let start = wait_for_errors(1);
+
+    put_rules("shop.yml", &RULES.replace("name: shop", "name: renamed"));
+    assert_eq!(wait_for_errors(2), start);
+
+    // The series has no stale marker since its first sample.
+    let gaps = "(absent(shop:errors)%20and%20on()%20count_over_time(shop:errors[1m]))";
+    server.wait_for_series(&format!("count_over_time({gaps}[20s:5ms])"), 0);
+
+    // The alert of the copy stays pending by itself.
+    put_rules("copy.yml", &RULES.replace("for: 400ms", "for: 1h"));
+    server.wait_for_series(r#"ALERTS{alertname="Errors",alertstate="pending"}"#, 1);
+    server.cli_ok("metrics rules delete shop");
+    assert_eq!(wait_for_errors(3), start);
+}

@@ -56,6 +56,13 @@ impl ActiveGroup {
     }
 }
 
+/// Returns the parts of a rule's key that do not depend on its place: the hash of its labels, and
+/// its kind and name.
+pub(super) fn identity_of(rule_key: &str) -> [Option<&str>; 2] {
+    let mut parts = rule_key.rsplit('\n').skip(1);
+    [parts.next(), parts.next()]
+}
+
 #[derive(Default)]
 pub(super) struct RuleCatalog {
     pub(super) revision: u64,
@@ -161,6 +168,11 @@ impl RuleCatalog {
             self.alert_expressions
                 .insert(key.to_owned(), (rule.expression.clone(), sensitivity));
         }
+    }
+
+    pub(super) fn rule_keys(&self) -> impl Iterator<Item = &str> {
+        let groups = self.groups.iter();
+        groups.flat_map(|group| group.keys.iter().map(String::as_str))
     }
 
     pub(super) fn expression_of(&self, rule_key: &str) -> Option<&str> {

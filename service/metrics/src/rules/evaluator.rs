@@ -34,7 +34,7 @@ pub(super) struct LastEvaluation {
     pub(super) error: Option<String>,
     pub(super) tracked: Arc<TrackedAlerts>,
     /// The keys of the series that the last successful evaluation has written.
-    series: Arc<BTreeSet<String>>,
+    pub(super) series: Arc<BTreeSet<String>>,
 }
 
 fn mark_stale(

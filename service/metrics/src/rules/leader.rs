@@ -86,6 +86,11 @@ impl Leader {
                 .for_each(|warning| tracing::error!("{warning}"));
             self.update_receivers(&mut receivers, &mut tasks);
 
+            // After an error, the remaining rules are retired like deleted ones.
+            if let Err(error) = self.hand_over_rules(&catalog).await {
+                tracing::debug!(%error, "cannot pass on the alerts of a rule that has moved");
+            }
+
             let mut groups = JoinSet::new();
             for group in &catalog.groups {
                 groups.spawn(self.clone().run_group(group.clone(), catalog.clone()));
@@ -145,13 +150,7 @@ impl Leader {
 
     /// Resolves the alerts of the rules that no longer exist, and marks their series as stale.
     async fn retire_rules(&self, catalog: &RuleCatalog) -> Result<(), RuleError> {
-        let keys = BTreeSet::from_iter(
-            catalog
-                .groups
-                .iter()
-                .flat_map(|group| group.rules())
-                .map(|(key, _)| key),
-        );
+        let keys = BTreeSet::from_iter(catalog.rule_keys());
 
         let time_ms = now_ms();
         let mut batch = Batch::default();

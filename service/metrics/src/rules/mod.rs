@@ -21,6 +21,7 @@ mod report;
 mod selector;
 mod silences;
 mod state;
+mod succession;
 mod template;
 #[cfg(test)]
 mod tests;
