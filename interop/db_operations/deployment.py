@@ -34,14 +34,16 @@ def paused(server):
 
 
 class Proxy(Server):
-    def __init__(self, binary, directory, database, node):
+    def __init__(self, binary, directory, database, node, *further_options):
+        """Without a node, the proxy shares nothing with the others."""
         self.port = free_port()
         self.admin = f"127.0.0.1:{free_port()}"
         self.files = directory / f"proxy-{self.port}"
         self.files.mkdir()
         self.write_files(database)
 
-        options = ["--config", self.files, "--listen", f"127.0.0.1:{self.port}", "--admin", self.admin, "--cluster", node.address]
+        options = ["--config", self.files, "--listen", f"127.0.0.1:{self.port}", "--admin", self.admin, *further_options]
+        options += ["--cluster", node.address] if node else ["--data", directory / f"data-{self.port}"]
         super().__init__(f"proxy {self.port}", [binary, "db", *options], ready=lambda: http_request(self.admin, "GET", "/readyz")[0] == 200)
 
     def write_files(self, database, *other_users):

@@ -69,14 +69,14 @@ def create_empty(directory):
 class Database(Server):
     """A server that is read-only after each start."""
 
-    def __init__(self, name, directory):
+    def __init__(self, name, directory, further_options=""):
         self.port = free_port()
         self.data = directory / name / "data"
         self.data.parent.mkdir()
 
         options = f"""--no-defaults --user={getpass.getuser()} --bind-address=127.0.0.1 --port={self.port} --server-id={self.port} --read-only
             --log-bin=binlog --relay-log=relay --sync-binlog=0 --innodb-flush-log-at-trx-commit=2 --innodb-doublewrite=OFF
-            --innodb-buffer-pool-size=32M --innodb-lock-wait-timeout=5 {OPTIONS}"""
+            --innodb-buffer-pool-size=32M --innodb-lock-wait-timeout=5 {OPTIONS} {further_options}"""
         paths = [f"--datadir={self.data}", f"--tmpdir={self.data.parent}", f"--socket={self.data.parent}/socket"]
         super().__init__(name, [PROGRAM, *options.split(), *paths], [self.port])
 
@@ -99,6 +99,9 @@ class Database(Server):
         with self.root().connection.cursor(pymysql.cursors.DictCursor) as cursor:
             cursor.execute("SHOW REPLICA STATUS")
             return cursor.fetchone()
+
+    def lag_s(self):
+        return self.replica_status()["Seconds_Behind_Source" if MYSQL_PROGRAMS else "Seconds_Behind_Master"] or 0
 
     def written_position(self):
         return self.root().value("SELECT @@gtid_executed" if MYSQL_PROGRAMS else "SELECT @@gtid_binlog_pos")
@@ -125,9 +128,9 @@ class Database(Server):
 class Shard:
     """A primary and its replica."""
 
-    def __init__(self, name, directory, empty):
+    def __init__(self, name, directory, empty, further_options=""):
         self.name = name
-        self.members = [Database(f"{name}_{letter}", directory) for letter in "ab"]
+        self.members = [Database(f"{name}_{letter}", directory, further_options) for letter in "ab"]
         self.primary, self.replica = self.members
         for member in self.members:
             member.copy_from(empty)
