@@ -51,7 +51,9 @@ def describe_differences(expressions: list[str], expected: Counter[StoredRow], a
 
     for row in missing[:EXAMPLES_MAX]:
         changes = [[(name, own, stored) for name, own, stored in zip(expressions, row, other, strict=True) if own != stored] for other in extra]
-        yield f"missing {row[-8:]!r:.300}" + (f", nearest (column, expected, stored): {min(changes, key=len)!r:.600}" if changes else "")
+        nearest = min(changes, key=len, default=[])
+        is_changed = 0 < len(nearest) <= EXAMPLES_MAX
+        yield f"missing {row[-8:]!r:.300}" + (f"; a similar row differs in (column, expected, stored) {nearest!r:.600}" if is_changed else "")
     for row in extra[:EXAMPLES_MAX]:
         yield f"unexpected {row[-8:]!r:.300}"
 

@@ -36,11 +36,16 @@ class DataNode(NamedTuple):
         return f"{self.source.database}.{self.table}"
 
 
+def to_signed(value: int, bits: int) -> int:
+    half = 1 << (bits - 1)
+    return (value + half) % (2 * half) - half
+
+
 def java_hash(text: str) -> int:
     value = 0
     for (unit,) in struct.iter_unpack(">H", text.encode("utf-16-be")):
-        value = (value * 31 + unit) % 2**32
-    return value - 2**32 if value >= 2**31 else value
+        value = value * 31 + unit
+    return to_signed(value, 32)
 
 
 @dataclass(frozen=True)
@@ -69,7 +74,8 @@ class Side:
         nodes = self.nodes(table)
         if table.placement is not Placement.SHARDED:
             return nodes
-        number = abs(java_hash(shard_key)) if table.is_hashed else int(shard_key)
+        # ShardingSphere's MOD converts each number to a Java long.
+        number = abs(java_hash(shard_key)) if table.is_hashed else to_signed(int(shard_key), 64)
         return [nodes[number % len(nodes)]]
 
     def configuration(self) -> str:

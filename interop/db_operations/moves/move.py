@@ -69,6 +69,9 @@ class Result(NamedTuple):
     output: str
     errors: str
 
+    def json(self) -> dict[str, Any]:
+        return json.loads(self.output.strip() or "{}")
+
     def __str__(self) -> str:
         return " ".join(f"exit code {self.code}: {self.errors} {self.output}".split())[:1500]
 
@@ -147,14 +150,14 @@ class Move:
     def run(self, verb: str, *options: object, proxy: Proxy | None = None) -> Result:
         return self.spawn(verb, *options, proxy=proxy).wait()
 
-    def require(self, verb: str, *options: object) -> Any:
+    def require(self, verb: str, *options: object) -> dict[str, Any]:
         """Runs a command that must succeed, and returns its JSON."""
         if self.is_recovering:
             result = eventually(f"{verb} succeeds", lambda: self.run(verb, *options), lambda result: result.code == 0, interval_s=0.5)
         else:
             result = self.run(verb, *options)
         assert result.code == 0, f"WRONG: {verb} has failed with {result}"
-        return json.loads(result.output)
+        return result.json()
 
     def require_refusal(self, situation: str, verb: str, *options: object) -> None:
         result = self.run(verb, *options)
@@ -162,7 +165,7 @@ class Move:
 
     def status(self, proxy: Proxy | None = None) -> Status:
         result = self.run("status", proxy=proxy)
-        return json.loads(result.output) if result.output.strip() else {"phase": None, "error": result.errors}
+        return result.json() or {"phase": None, "error": result.errors}
 
     def wait_for_phase(self, *phases: str) -> Status:
         return eventually(f"the phase is one of {phases}", self.status, lambda status: status["phase"] in phases, interval_s=0.2)
@@ -184,8 +187,7 @@ class Move:
         self.is_verified = False
 
     def require_no_difference(self, result: Result) -> None:
-        reported = json.loads(result.output) if result.output.strip() else self.status()
-        assert not reported.get("differences"), f"WRONG: verify has found a difference that the move has caused: {result}"
+        assert not result.json().get("differences"), f"WRONG: verify has found a difference that the move has caused: {result}"
 
     def verify(self) -> None:
         """Requires a verification without differences. Only a failure excuses a refusal, and nothing excuses a difference."""

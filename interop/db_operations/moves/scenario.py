@@ -168,6 +168,6 @@ class Scenario:
         # The last comparison shows whether these statements drop too much.
         for address, statement in finished["unused_tables"]:
             source = next(source for source in move.layout.sources() if source.database in f"{address} {statement}")
-            source.client("app")(statement)
-        left = {name for source in move.layout.sources() for name in source.table_names() if name.startswith("diwan_move_")}
+            source.client("app")(*filter(str.strip, statement.split(";")))
+        left = {(source.database, name) for source in move.layout.sources() for name in source.table_names() if name.startswith("diwan_move_")}
         assert not left, f"WRONG: the statements of finish do not drop {left}"

@@ -13,7 +13,7 @@ from testkit import TIMEOUT_SCALE, eventually, poll
 from ..deployment import Proxy, paused
 from ..servers import Shard
 from .layouts import DataNode, Side
-from .move import FULL_RATE, PATIENT_DEADLINE, SLOW_RATE, Move
+from .move import FULL_RATE, PATIENT_DEADLINE, SLOW_RATE, Move, Status
 from .tables import ACCOUNT, IDLE_OWNER, MARKER, SPECIMEN, TABLE_BY_NAME, WORD, Table
 from .workload import Outcome, Session, Statement
 
@@ -165,10 +165,12 @@ def lagging_replica(move: Move) -> None:
         eventually("the replica lags", lambda: replica.lag_s() >= 4)
         move.set_rate(SLOW_RATE, "--copy-again")
 
-        before = eventually("the copy yields", move.status, lambda status: status.get("yields_to"), interval_s=0.2)
+        def has_yielded(status: Status) -> bool:
+            return bool(status.get("yields_to")) and status["phase"] == "copying" and status["rows_done"] == 0
+
+        eventually("the new copy yields", move.status, has_yielded, interval_s=0.2)
         time.sleep(1.5)
-        after = move.status()
-        assert after["phase"] == "copying" and after["rows_done"] == before["rows_done"], f"WRONG: the copy went from {before} to {after}"
+        assert has_yielded(status := move.status()), f"WRONG: the copy has continued: {status}"
 
 
 def damage_copy(move: Move, node: DataNode, sql: str) -> None:
@@ -178,7 +180,7 @@ def damage_copy(move: Move, node: DataNode, sql: str) -> None:
     assert node.source.client().connection.query(sql.format(node.table)) == 1, f"WRONG: {node} lacks the row for {sql}"
 
     result = move.run("verify")
-    assert result.code == 1 and move.status()["differences"] > 0, f"WRONG: verify has not noticed {sql} in {node}: {result}"
+    assert result.code == 1 and result.json().get("differences"), f"WRONG: verify has not noticed {sql} in {node}: {result}"
     move.require_refusal("after a difference", move.exchange_verb)
     move.verify()
 
