@@ -2,6 +2,7 @@
 
 import getpass
 from collections.abc import Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 from runner import BENCH
@@ -37,14 +38,14 @@ def client_command(port: int, database: str, sql: str) -> list[str]:
     return ["mariadb", "--no-defaults", "-h", "127.0.0.1", "-P", str(port), "-u", USER, f"-p{PASSWORD}", "-N", "--quick", database, "-e", sql]
 
 
-def start_databases(run: Run, ports: Sequence[int] = DATABASE_PORTS) -> None:
+def start_databases(run: Run, ports: Sequence[int] = DATABASE_PORTS, further_settings: Sequence[str] = ()) -> None:
     """Starts MariaDB servers that sync at every commit."""
     for number, port in enumerate(ports, 1):
         directory = run.directory()
         common = ["--no-defaults", f"--datadir={directory}/data", f"--user={getpass.getuser()}"]
         output_of("mariadb-install-db", *common, "--skip-test-db", "--auth-root-authentication-method=normal")
         settings = [f"--socket={directory}/socket", f"--server-id={number}", "--innodb-buffer-pool-size=128M", "--max-connections=2000"]
-        run.start(f"database {number}", ["mariadbd", *common, "--bind-address=127.0.0.1", f"--port={port}", *settings], [port])
+        run.start(f"database {number}", ["mariadbd", *common, "--bind-address=127.0.0.1", f"--port={port}", *settings, *further_settings], [port])
 
         names = ["bank", "part", *(f"part_{shard}" for shard in range(SORTED_SHARDS))]
         sql = f"ALTER USER root@localhost IDENTIFIED BY '{PASSWORD}'; GRANT ALL ON *.* TO root@'127.0.0.1' IDENTIFIED BY '{PASSWORD}'"
@@ -68,14 +69,20 @@ def format_rules(layout: Layout) -> str:
     return text + f"  shardingAlgorithms:\n    by_id:\n      type: MOD\n      props:\n        sharding-count: {count}\n"
 
 
-def start_diwan(run: Run, layout: Layout) -> Proxy:
+def write_diwan_configuration(run: Run, layout: Layout) -> Path:
+    config = run.directory() / "diwan.yaml"
+    users = f"authority:\n  users:\n  - user: {USER}@%\n    password: {PASSWORD}\n    admin: true\n"
+    config.write_text(f"databaseName: bank\n{format_rules(layout)}{users}")
+    return config
+
+
+def start_diwan(run: Run, layout: Layout, *options: str) -> Proxy:
     port, admin_port = free_ports(2)
     admin = f"127.0.0.1:{admin_port}"
-    config = run.directory() / "diwan.yaml"
-    config.write_text(f"databaseName: bank\n{format_rules(layout)}authority:\n  users:\n  - user: {USER}@%\n    password: {PASSWORD}\n")
+    config = write_diwan_configuration(run, layout)
 
     command = [run.program("diwan"), "db", "--config", config, "--data", run.directory(), "--listen", f"127.0.0.1:{port}", "--admin", admin]
-    return Proxy(port, run.start("diwan db", command, [port, admin_port]).pid, admin)
+    return Proxy(port, run.start("diwan db", [*command, *options], [port, admin_port]).pid, admin)
 
 
 def start_haproxy(run: Run) -> Proxy:
