@@ -1,6 +1,7 @@
-//! The proxy's admin port: health, metrics, statements and open transactions.
+//! The proxy's admin port: health, metrics, statements, open transactions and moves.
 
 mod metrics;
+mod moves;
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -26,6 +27,8 @@ pub fn router(proxy: Proxy) -> Router {
         .route("/statements", handlers.get(get_statements))
         .route("/tx", handlers.get(list_transactions))
         .route("/tx/{id}/{verb}", handlers.post(resolve_transaction))
+        .route("/move", handlers.get(moves::get_move))
+        .route("/move/{verb}", handlers.post(moves::run_move_command))
 }
 
 async fn get_readiness(State(proxy): State<Proxy>) -> (StatusCode, String) {

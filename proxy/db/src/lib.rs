@@ -9,6 +9,7 @@
 //!   `CONNECTION_ID()` work as usual.
 //! - With several databases, the proxy manages the session (`session/`) and commits transactions
 //!   (`xa/`). `diwan-proxy-sharding` routes the statements, and `live/` changes the rules.
+//!   `moves/` copies the rows to other shards while clients use them.
 //!
 //! Start reading at `serve.rs`, which accepts clients and selects one of the two modes.
 
@@ -18,6 +19,7 @@ mod cluster;
 mod config;
 mod live;
 mod login;
+mod moves;
 mod packets;
 mod relay;
 mod relay_idle;

@@ -169,11 +169,15 @@ impl Proxy {
         }
     }
 
-    pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {
+    pub(crate) fn live_config(&self) -> Option<Arc<LiveConfig>> {
         match self.mode() {
             ProxyMode::Database(..) => None,
-            ProxyMode::Cluster(live) => Some(live.cluster()),
+            ProxyMode::Cluster(live) => Some(live),
         }
+    }
+
+    pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {
+        Some(self.live_config()?.cluster())
     }
 
     /// Accepts clients until the future is dropped. Existing connections stay open.

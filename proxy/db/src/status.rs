@@ -216,6 +216,8 @@ impl Cluster {
                 .take(REPORTED_TRANSACTIONS_MAX)
                 .map(Into::into)
                 .collect(),
+            supports_moves: true,
+            ..ProxyReport::default()
         }
     }
 
@@ -307,9 +309,10 @@ impl Proxy {
     /// periods are running out.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.cluster()
-            .map(|cluster| cluster.warnings())
-            .unwrap_or_default()
+        let Some(live) = self.live_config() else {
+            return Vec::new();
+        };
+        [live.cluster().warnings(), live.move_warnings()].concat()
     }
 
     /// Returns the statistics of the statements, or `None` in single-database relay mode.

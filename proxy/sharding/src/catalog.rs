@@ -11,6 +11,15 @@ use crate::rules::Rules;
 
 /// Prefix of the tables in which the proxy records unfinished DDL. Clients do not see them listed.
 pub const DDL_RECORD_PREFIX: &str = "diwan_ddl_";
+/// Name of the table in which the proxies reserve the keys of SEQUENCE generators.
+pub const SEQUENCE_TABLE: &str = "diwan_sequence";
+
+/// Returns whether a table belongs to the proxy, and is hidden from clients.
+pub fn is_internal_table(name: &[u8]) -> bool {
+    name.starts_with(DDL_RECORD_PREFIX.as_bytes())
+        || name.starts_with(crate::MOVE_TABLE_PREFIX.as_bytes())
+        || name == SEQUENCE_TABLE.as_bytes()
+}
 
 /// A view of `information_schema` that describes the objects of a database.
 #[derive(Debug, PartialEq, Eq)]
@@ -124,7 +133,7 @@ fn shard_role(rules: &Rules, names: &LogicalNames, source: usize, table: &[u8]) 
             Some(_) => ShardRole::Additional,
             None => ShardRole::Hidden,
         },
-        None if logical.starts_with(DDL_RECORD_PREFIX) => ShardRole::Hidden,
+        None if is_internal_table(logical.as_bytes()) => ShardRole::Hidden,
         None if source > 0 && rules.broadcast.contains(&logical.to_lowercase()) => {
             ShardRole::Hidden
         }

@@ -111,6 +111,16 @@ pub fn fuzz_all(data: &[u8]) {
         let _ = planner.claim(sql, &parameters, &context);
         let _ = planner.connection_states(sql, &context);
         let _ = crate::statement_shape(sql, &context);
+        let _ = crate::find_changed_table(sql, ("db", true), &["t_a"]);
+        let copy = crate::TableCopy {
+            rules: &Rules::default(),
+            logical: "t_a",
+            original: "t_a",
+            node: ("t_a_0", 0),
+            name: "copy",
+            parent: &str::to_owned,
+        };
+        let _ = copy.create_statement(sql);
         let _ = planner.names().definition(sql);
         planner.names().write_column(sql, &mut Vec::new());
 

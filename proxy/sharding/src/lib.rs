@@ -16,11 +16,13 @@ mod compound;
 #[cfg(test)]
 mod conformance;
 mod constant;
+mod definitions;
 mod distsql;
 pub mod fuzz;
 mod groovy;
 mod hint;
 mod key;
+mod layout;
 mod lexer;
 mod logical_names;
 mod merge;
@@ -38,16 +40,19 @@ mod schema;
 mod shape;
 mod syntax;
 
-pub use catalog::{CatalogRead, CatalogRows, DDL_RECORD_PREFIX};
+pub use catalog::{CatalogRead, CatalogRows, DDL_RECORD_PREFIX, SEQUENCE_TABLE, is_internal_table};
+pub use definitions::{TableChange, TableCopy, find_changed_table};
 pub use distsql::{DistSql, RuleChange, TABLE_RULE_COLUMNS, describe_table_rules, write_yaml};
+pub use layout::{MOVE_TABLE_PREFIX, RowRouter, TableLayout};
 pub use lexer::{first_statement, placeholders};
 pub use logical_names::LogicalNames;
 pub use merge::{Column, Format, Merger, RowMerge, Step, write_row};
 pub use placement::{PlacementCheck, Requirement};
 pub use plan::*;
 pub use planner::{
-    Claim, ConnectionState, Federation, Fragment, FragmentRows, JoinKeys, Keys, LimitedWrite,
-    Planner, Qualifier, Subquery, Worker, WriteStep, is_invalid_date, json_expression,
+    Claim, ConnectionState, Federation, Forecast, Fragment, FragmentRows, JoinKeys, Keys,
+    LimitedWrite, Planner, Qualifier, SEQUENCE_EXHAUSTED, SEQUENCE_EXHAUSTED_STATE, SequenceDemand,
+    Subquery, Worker, WriteStep, is_invalid_date, json_expression,
 };
 pub use privileges::Denial;
 pub use protection::{Backfill, ExemptUser, Protected, ResultRules, ValueError, ValueRule};

@@ -11,7 +11,7 @@ use crate::rules::Rules;
 const NAME_CHARS_MAX: usize = 64;
 
 /// The infixes of the constraint names that InnoDB and MySQL generate, as in `t_0_ibfk_1`.
-const GENERATED_NAME_INFIXES: [&str; 2] = ["_ibfk_", "_chk_"];
+pub(crate) const GENERATED_NAME_INFIXES: [&str; 2] = ["_ibfk_", "_chk_"];
 
 /// The logical names of one database's physical databases, tables, indexes and constraints.
 #[derive(Debug, Default, PartialEq, Eq)]

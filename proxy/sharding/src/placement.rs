@@ -3,16 +3,12 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::constant::{Constants, Literal};
-use crate::hint::Hint;
-use crate::lexer::Lexed;
+use crate::Planner;
+use crate::layout::route_stored_row;
 use crate::names::{TableLocation, locate_table};
 use crate::protection::ColumnHandover;
 use crate::rewrite::quote_identifier;
-use crate::route::TableRouter;
 use crate::rules::{ShardedTable, Strategy};
-use crate::schema::TypeClass;
-use crate::{Context, Planner};
 
 /// A query on one physical table, whose result decides whether a change of rules is safe.
 #[derive(Clone, Debug)]
@@ -55,7 +51,7 @@ fn strategy_extends(new: &Strategy, old: &Strategy) -> bool {
 }
 
 /// Returns whether the rules alone show that each key keeps its data node, if that still exists.
-fn has_same_routing(new: &ShardedTable, old: &ShardedTable) -> bool {
+pub(crate) fn has_same_routing(new: &ShardedTable, old: &ShardedTable) -> bool {
     // A sole target accepts every key, whatever the algorithm returns.
     let has_sole_table = old.layout.iter().any(|group| group.tables.len() == 1);
     let splits_table = has_sole_table
@@ -403,44 +399,13 @@ impl Planner {
             .table(&check.source, &check.physical)
             .map_or(&[][..], |table| &table.columns);
 
-        let column = |name: &str| {
-            columns
-                .iter()
-                .find(|column| column.name.eq_ignore_ascii_case(name))
-        };
         // The row holds the shard keys as text, in the order of `keys`.
         let key_value = |name: &str| {
-            let Some(text) = row.get(keys.iter().position(|key| *key == name)?)? else {
-                return Some(Literal::Null);
-            };
-            match column(name)?.class {
-                TypeClass::Integer { .. } => String::from_utf8_lossy(text)
-                    .parse()
-                    .ok()
-                    .map(Literal::Integer),
-                _ => Some(Literal::Text(text.clone())),
-            }
+            row.get(keys.iter().position(|key| *key == name)?)?
+                .as_deref()
         };
 
-        // Route the row as an INSERT would. There is no statement, so the router gets an empty one.
-        let context = &Context::default();
-        let lexed = match Lexed::read(b"", context) {
-            Ok(lexed) => lexed,
-            Err(rejection) => return Some(rejection.reason),
-        };
-        let constants = Constants {
-            lexed: &lexed,
-            parameters: &[],
-            context,
-        };
-        let router = TableRouter {
-            table,
-            hint: &Hint::default(),
-            constants,
-            column: &|name| column(name),
-        };
-
-        match router.node_for_row(&key_value) {
+        match route_stored_row(table, columns, &key_value) {
             Ok(node) if node == expected_node => None,
             Ok(node) => {
                 let node = &table.nodes[node];

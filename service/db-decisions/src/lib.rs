@@ -7,6 +7,8 @@ pub const NODE_CLASS: &str = "diwan.db";
 pub const CONFIGURATION_LOG: &str = "db-configuration";
 /// Name of the log through which a proxy sends `KILL` to the others.
 pub const KILL_LOG: &str = "db-kills";
+/// Name of the log that holds the end of each `SEQUENCE` generator's last block.
+pub const SEQUENCE_LOG: &str = "db-sequences";
 /// Prefix of the numbered logs whose snapshot records are the proxies' reports, as JSON.
 pub const REPORT_LOG_PREFIX: &str = "db-report-";
 /// Description of the metric `diwan_db_periods_running_out`, which proxies and nodes both export.

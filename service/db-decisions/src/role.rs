@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 
 use crate::{
     CONFIGURATION_LOG, KILL_LOG, NODE_CLASS, NodeLogStatus, NodeLogs, REPORT_LOG_PREFIX,
-    RUNNING_OUT_HELP,
+    RUNNING_OUT_HELP, SEQUENCE_LOG,
 };
 
 const GROUP: &str = "db";
@@ -144,7 +144,8 @@ async fn list_proxies(logs: NodeLogs, call: ApiRequest) -> Reply<ProxyList> {
     reports.dedup_by(|older, newer| older.name == newer.name);
 
     let matching_logs = other_logs.into_iter().filter(|log| {
-        ![CONFIGURATION_LOG, KILL_LOG].contains(&&*log.name) && query.matches(&log.name)
+        ![CONFIGURATION_LOG, KILL_LOG, SEQUENCE_LOG].contains(&&*log.name)
+            && query.matches(&log.name)
     });
     let matching_logs = matching_logs.map(|log| ProxyLog {
         log: log.name,

@@ -397,7 +397,7 @@ impl Backend {
             .map_err(|error| self.connection_lost(error))
     }
 
-    pub(super) async fn next_packet(&mut self) -> Result<Bytes, BackendError> {
+    pub(crate) async fn next_packet(&mut self) -> Result<Bytes, BackendError> {
         if let Some(pending_begin) = self.sent_begin.take() {
             let begin_result = match self.read_packet().await {
                 Ok(payload) => self.apply_ok_packet(&payload)?,

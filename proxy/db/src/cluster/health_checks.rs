@@ -24,7 +24,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An SQL expression that distinguishes the servers behind one address.
-pub(super) const SERVER_IDENTITY: &str = "CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
+pub(crate) const SERVER_IDENTITY: &str = "CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CheckError {
@@ -71,7 +71,7 @@ pub(super) async fn remove_expired(cluster: Weak<Cluster>) {
 }
 
 /// Returns the lag that a replica reports, or `None` if the server is not a replica.
-pub(super) async fn query_lag(
+pub(crate) async fn query_lag(
     backend: &mut Backend,
 ) -> Result<Option<Option<Vec<u8>>>, BackendError> {
     match backend

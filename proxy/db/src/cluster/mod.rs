@@ -36,6 +36,7 @@ use crate::statistics::Statistics;
 use crate::xa::{DecisionLogs, OpenError, SharedLogs};
 pub(crate) use database::Database;
 pub(crate) use health::{Lag, SourceHealth};
+pub(crate) use health_checks::{SERVER_IDENTITY, query_lag};
 pub(crate) use periods::{PeriodStatus, period_key};
 pub(crate) use placement::{ScanMode, Verification};
 pub(crate) use replicas::{ReadPreference, ReplicaGroup};
@@ -43,6 +44,7 @@ pub use row_check::{RowReport, check_rows};
 use server_profile::SessionDefaults;
 pub(crate) use server_profile::has_mode;
 pub use survey::{Finding, survey_servers};
+pub(crate) use write_gate::contains_word;
 
 /// Startup options that are not part of the ShardingSphere configuration.
 #[derive(Clone, Debug, Default)]

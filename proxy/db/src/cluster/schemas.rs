@@ -5,7 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use diwan_proxy_sharding::{DDL_RECORD_PREFIX, NAMES_QUERY, SCHEMA_QUERY, Schema};
+use diwan_proxy_sharding::{
+    DDL_RECORD_PREFIX, NAMES_QUERY, SCHEMA_QUERY, Schema, is_internal_table,
+};
 use futures_util::future::join_all;
 use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep};
@@ -41,6 +43,12 @@ struct ShardSchema {
 pub(super) struct Schemas {
     shards: HashMap<Arc<str>, ShardSchema>,
     unavailable: BTreeSet<Arc<str>>,
+}
+
+/// Returns whether a row of a schema describes a table of a move or of the sequences.
+fn is_hidden(row: &[Option<Vec<u8>>]) -> bool {
+    let table = row.first().and_then(Option::as_deref).unwrap_or_default();
+    is_internal_table(table) && !table.starts_with(DDL_RECORD_PREFIX.as_bytes())
 }
 
 impl Database {
@@ -89,7 +97,7 @@ impl Database {
                 .into_iter()
                 .flat_map(|shard| &shard.results);
             for (rows, add) in results.zip([Schema::add, Schema::add_name]) {
-                for row in rows {
+                for row in rows.iter().filter(|row| !is_hidden(row)) {
                     add(
                         &mut schema,
                         name,

@@ -1,7 +1,9 @@
-//! The suspension of writes to tables whose rows are being verified against new rules.
+//! The rejection of writes to tables whose rows are being verified against new rules, and of DDL on
+//! tables that are being moved.
 
 use std::time::Duration;
 
+use diwan_proxy_sharding::find_changed_table;
 use diwan_wire_mysql::ServerError;
 use tokio::time::{Instant, sleep};
 
@@ -11,7 +13,7 @@ use crate::session::{SHOWN_STATEMENT_BYTES_MAX, SessionHandle};
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns whether `name` occurs in a statement as a whole word.
-fn contains_word(sql: &[u8], name: &str) -> bool {
+pub(crate) fn contains_word(sql: &[u8], name: &str) -> bool {
     let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     sql.windows(name.len().max(1))
         .enumerate()
@@ -53,6 +55,25 @@ impl Cluster {
             return Err(ServerError::new(1205, b"HY000", message));
         }
         Ok(())
+    }
+
+    /// Fails if DDL would change a table that is being moved.
+    pub(crate) fn admit_definition(&self, database: &str, sql: &[u8]) -> Result<(), ServerError> {
+        let moving = self.settings.moving.as_ref();
+        let Some(record) = moving.filter(|record| record.database == database) else {
+            return Ok(());
+        };
+
+        let mut names: Vec<&str> = record.tables.iter().map(|table| &*table.name).collect();
+        names.extend(record.nodes(record.active).map(|node| &*node.table));
+        match find_changed_table(sql, (database, true), &names) {
+            None => Ok(()),
+            Some((table, _)) => {
+                let text =
+                    format!("{table} is being moved; change it after `diwan db move finish`");
+                Err(ServerError::new(1235, b"42000", text))
+            }
+        }
     }
 
     /// Replaces the suspended tables, and waits for the writes to them that are in progress.

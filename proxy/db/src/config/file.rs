@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use diwan_core_document::{Node, TAG, Value, parse};
+use diwan_core_document::{Entry, Node, TAG, Value, parse};
 use diwan_proxy_sharding::{Rejection, write_yaml};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
+use super::Settings;
 use super::reader::{map_entries, scalar_text};
 
 /// The top-level keys that define a logical database.
@@ -35,6 +36,13 @@ impl ConfigFile {
                 .to_string_lossy()
                 .into_owned(),
             text: write_yaml(root),
+        }
+    }
+
+    pub(crate) fn from_text(name: &str, text: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            text: text.to_owned(),
         }
     }
 
@@ -74,8 +82,13 @@ pub(crate) fn omits_changes(
         .any(|[base, current, edited]| current != base && edited == base)
 }
 
-/// Returns whether a file has rules for tables. Before 5.3, `rules` also held the global settings.
-fn has_table_rules(root: &Node) -> bool {
+fn rule_tag(rule: &Node) -> String {
+    rule.get(TAG).map(scalar_text).unwrap_or_default()
+}
+
+/// Returns whether an item of `rules` concerns tables. Before 5.3, that list also held the global
+/// settings.
+fn is_table_rule(rule: &Node) -> bool {
     let tags = [
         "SHARDING",
         "BROADCAST",
@@ -84,16 +97,17 @@ fn has_table_rules(root: &Node) -> bool {
         "ENCRYPT",
         "MASK",
     ];
+    tags.contains(&&*rule_tag(rule))
+}
+
+fn has_table_rules(root: &Node) -> bool {
     let rules = root.get("rules").map(Node::items).unwrap_or_default();
-    rules
-        .iter()
-        .filter_map(|rule| rule.get(TAG))
-        .any(|tag| tags.contains(&&*scalar_text(tag)))
+    rules.iter().any(is_table_rule)
 }
 
 /// Returns the definition of a logical database, which may be spread over several files.
 pub(crate) fn export_database(files: &[ConfigFile], database: &str) -> Node {
-    let mut exported: Vec<diwan_core_document::Entry> = Vec::new();
+    let mut exported: Vec<Entry> = Vec::new();
     for root in files.iter().filter_map(|file| file.root_for(database)) {
         for entry in map_entries(Some(&root)) {
             if !DATABASE_KEYS.contains(&&*entry.key)
@@ -133,4 +147,112 @@ pub(crate) fn edit_database(
     edit(&mut root)?;
     file.text = write_yaml(&root);
     Ok(())
+}
+
+/// Removes the entries of a file that define its database, apart from its name, and returns them.
+fn take_definition(root: &mut Node) -> Vec<Entry> {
+    let Value::Map(entries) = &mut root.value else {
+        return Vec::new();
+    };
+
+    let mut definition: Vec<Entry> = entries
+        .extract_if(.., |entry| entry.key.starts_with("dataSource"))
+        .collect();
+    if let Some(entry) = entries.iter_mut().find(|entry| entry.key == "rules")
+        && let Value::List(rules) = &mut entry.node.value
+    {
+        let table_rules: Vec<Node> = rules.extract_if(.., |rule| is_table_rule(rule)).collect();
+        let mut taken = entry.clone();
+        taken.node.value = Value::List(table_rules);
+        definition.extend((!taken.node.items().is_empty()).then_some(taken));
+    }
+
+    entries.retain(|entry| entry.key != "rules" || !entry.node.items().is_empty());
+    definition
+}
+
+/// Returns the data sources and the rules of a logical database, as YAML.
+pub(crate) fn database_definition(files: &[ConfigFile], database: &str) -> String {
+    let entries = take_definition(&mut export_database(files, database));
+    write_yaml(&Node {
+        line: 1,
+        value: Value::Map(entries),
+    })
+}
+
+/// Gives a logical database a result of [`database_definition`].
+pub(crate) fn replace_definition(
+    files: &mut [ConfigFile],
+    database: &str,
+    definition: &str,
+) -> Result<(), Rejection> {
+    let invalid = |cause: &str| Rejection::unsupported(format!("{database}: {cause}"), "");
+    let new_root = parse(definition, true).map_err(|error| invalid(&error.problem))?;
+    let mut new_entries = map_entries(Some(&new_root)).to_vec();
+
+    // Without a name, the database would be named after its new first data source.
+    let current = export_database(files, database);
+    if current
+        .get("databaseName")
+        .or(current.get("schemaName"))
+        .is_none()
+    {
+        let value = Value::Text(database.to_owned());
+        new_entries.push(Entry {
+            key: "databaseName".into(),
+            line: 1,
+            node: Node { line: 1, value },
+        });
+    }
+
+    for file in files {
+        let Some(mut root) = file.root_for(database) else {
+            continue;
+        };
+        let has_sources = root.get("dataSources").is_some();
+        if take_definition(&mut root).is_empty() {
+            continue;
+        }
+
+        if let Value::Map(entries) = &mut root.value
+            && has_sources
+        {
+            for mut entry in new_entries.drain(..) {
+                // The file keeps its global settings among the rules.
+                let global = entries
+                    .extract_if(.., |other| other.key == entry.key)
+                    .next();
+                if let (Some(global), Value::List(rules)) = (global, &mut entry.node.value) {
+                    rules.extend_from_slice(global.node.items());
+                }
+                entries.push(entry);
+            }
+        }
+        file.text = write_yaml(&root);
+    }
+    Ok(())
+}
+
+/// Returns a text that differs between two settings if they can store a database's rows differently.
+/// The addresses, the replicas and the masks are not part of it.
+pub(crate) fn routing_rules(settings: &Settings, database: &str) -> String {
+    let mut databases = settings.databases.iter();
+    let Some(config) = databases.find(|config| config.name == database) else {
+        return String::new();
+    };
+
+    let root = export_database(&settings.files, database);
+    let mut rules = root
+        .get("rules")
+        .map(Node::items)
+        .unwrap_or_default()
+        .to_vec();
+    rules.retain(|rule| {
+        is_table_rule(rule) && !["READWRITE_SPLITTING", "MASK"].contains(&&*rule_tag(rule))
+    });
+    let rules = Node {
+        line: 1,
+        value: Value::List(rules),
+    };
+    format!("{:?} {}", config.rules.sources(), write_yaml(&rules))
 }

@@ -9,10 +9,13 @@ mod reader;
 mod url;
 
 use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use file::{
-    ConfigFile, content_fingerprint, edit_database, export_database, omits_changes,
+    ConfigFile, content_fingerprint, database_definition, edit_database, export_database,
+    omits_changes, replace_definition, routing_rules,
 };
 pub use groups::{Group, InTransaction, LoadBalancer};
 pub use reader::load_settings;
@@ -21,6 +24,8 @@ pub(crate) use reader::read_files;
 use diwan_core_net::ClientTls;
 use diwan_proxy_sharding::Rules;
 use diwan_wire_mysql::rsa::PublicKey;
+
+use crate::moves::MoveRecord;
 
 /// An error or warning about a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +75,12 @@ impl User {
     #[must_use]
     pub fn is_restricted(&self) -> bool {
         self.databases.is_some()
+    }
+
+    pub(crate) fn may_connect_from(&self, peer: IpAddr) -> bool {
+        self.host == "%"
+            || self.host.parse() == Ok(peer)
+            || self.host == "localhost" && peer.is_loopback()
     }
 
     /// Returns whether the user may use a logical database.
@@ -193,6 +204,10 @@ pub struct Settings {
     pub slow_statement: Duration,
     /// The files from which the settings were read.
     pub(crate) files: Vec<ConfigFile>,
+    /// The move that is in progress.
+    pub(crate) moving: Option<Arc<MoveRecord>>,
+    /// Number of times that a move has switched the tables.
+    pub(crate) switches: u64,
 }
 
 impl Settings {
@@ -203,6 +218,13 @@ impl Settings {
             is_relay: false,
             ..self
         }
+    }
+
+    /// Returns the name and the text of each file, without comments.
+    #[must_use]
+    pub fn file_texts(&self) -> Vec<(String, String)> {
+        let to_pair = |file: &ConfigFile| (file.name.clone(), file.text.clone());
+        self.files.iter().map(to_pair).collect()
     }
 
     /// Returns the indexes of the data sources that a logical database uses.

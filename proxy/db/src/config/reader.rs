@@ -115,6 +115,8 @@ fn build_settings(
             reader.slow_statement_ms.unwrap_or(SLOW_STATEMENT_MS),
         ),
         files: reader.files,
+        moving: None,
+        switches: 0,
     };
     Ok((settings, reader.diagnostics))
 }

@@ -11,7 +11,7 @@ use super::shared_config::{self, ConfigVersion, Transition};
 use super::stored::StoredConfig;
 use super::{ChangeError, LiveConfig};
 use crate::cluster::{Cluster, ScanMode, Verification};
-use crate::config::{ConfigFile, edit_database, omits_changes};
+use crate::config::{ConfigFile, edit_database, omits_changes, routing_rules};
 use crate::{SharedLogs, StartError};
 
 /// Maximum wait for the other proxies. The lease of one that has stopped expires earlier.
@@ -95,6 +95,7 @@ impl LiveConfig {
             let base = self.applied.lock().await.clone();
             let mut stored = base.stored.clone();
             edit(&mut stored)?;
+            check_moved_rules(&base.stored, &stored)?;
 
             self.verify_and_publish(base.version, &base.stored, &stored)
                 .await
@@ -180,11 +181,24 @@ impl LiveConfig {
     }
 
     /// Stores a transition, and waits until all proxies have applied it.
-    async fn publish(&self, transition: Transition<'_>) -> Result<(), StartError> {
+    pub(super) async fn publish(&self, transition: Transition<'_>) -> Result<(), StartError> {
+        let epoch = self.store(transition).await?.epoch;
+        match &self.options.logs {
+            Some(logs) => Ok(wait_for_confirmations(logs, epoch).await?),
+            None => Ok(()),
+        }
+    }
+
+    /// Stores a transition, and returns the new version. A proxy without a shared log also applies
+    /// it.
+    pub(super) async fn store(
+        &self,
+        transition: Transition<'_>,
+    ) -> Result<ConfigVersion, StartError> {
         if let Some(logs) = &self.options.logs {
             let version = shared_config::publish_transition(logs, transition).await?;
             self.published.notify_one();
-            return Ok(wait_for_confirmations(logs, version.epoch).await?);
+            return Ok(version);
         }
 
         let mut applied = self.applied.lock().await;
@@ -192,9 +206,28 @@ impl LiveConfig {
         if let Some((stored, directory)) = transition.stored().zip(self.options.data.as_ref()) {
             stored.write(directory)?;
         }
-        self.apply_version(&mut applied, version, transition.stored().cloned())
-            .await
+        self.apply_version(&mut applied, version.clone(), transition.stored().cloned())
+            .await?;
+        Ok(version)
     }
+}
+
+/// Fails if a change would alter the rules on which a move is based.
+fn check_moved_rules(former: &StoredConfig, stored: &StoredConfig) -> Result<(), ChangeError> {
+    let Some(record) = former
+        .moving
+        .as_ref()
+        .filter(|_| former.files != stored.files)
+    else {
+        return Ok(());
+    };
+
+    let database = &record.database;
+    if routing_rules(&former.settings()?, database) != routing_rules(&stored.settings()?, database)
+    {
+        return Err(ChangeError::Moving(database.clone()));
+    }
+    Ok(())
 }
 
 /// Rewords the errors of a suspension that would suggest that the change itself is stored.

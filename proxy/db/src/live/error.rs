@@ -17,7 +17,7 @@ pub enum ChangeError {
     Statement(#[from] Rejection),
     /// The new rules would not find existing rows.
     #[error(
-        "the change would misplace rows of {table}: {cause}. Move or convert the rows first, for example with a dump and a restore"
+        "the change would misplace rows of {table}: {cause}. Move the rows with `diwan db move`, or convert them first"
     )]
     Misplaced {
         /// Name of the logical table.
@@ -41,6 +41,11 @@ pub enum ChangeError {
         "these files would undo a change that another proxy has loaded: copy that proxy's files, reload, and repeat the edit"
     )]
     OutdatedFiles,
+    /// The change concerns the rules of a database that is being moved.
+    #[error(
+        "the rules and the shards of {0} cannot change until `diwan db move finish`: the files must have those of the tables that clients use"
+    )]
+    Moving(String),
     /// Another proxy was faster.
     #[error("another proxy is changing the configuration; try again")]
     Concurrent,

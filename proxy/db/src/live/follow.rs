@@ -5,6 +5,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use diwan_storage_external_protocol::Seen;
+use diwan_wire_admin::db::{MovePhase, ProxyReport};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::members::{Member, Membership};
@@ -13,16 +14,22 @@ use super::{ChangeError, LEASE, LiveConfig};
 use crate::{SharedLogs, StartError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval while clients wait for the switch of a move.
+const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(15);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between reports while the epoch stays the same.
+/// Interval between reports while there is no news.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The parts of a report whose change is reported immediately: the epoch, the open sessions and the
+/// move's phase and last verification.
+type News = (u64, Vec<String>, Option<(MovePhase, Option<u64>)>);
 
 /// The progress of the task that applies changes.
 struct Follower {
     membership: Membership,
     heartbeat_at: Option<Instant>,
-    /// The time and the epoch of the last report.
-    reported: Option<(Instant, u64)>,
+    /// The time and the news of the last report.
+    reported: Option<(Instant, News)>,
 }
 
 /// Applies the changes of all proxies, and renews the lease.
@@ -44,8 +51,13 @@ pub(super) async fn follow_shared_config(live: Weak<LiveConfig>, logs: SharedLog
         follower = outcome.ok();
 
         let published = live.published.clone();
+        let interval = if live.gate.is_closed() && follower.is_some() {
+            SWITCH_POLL_INTERVAL
+        } else {
+            POLL_INTERVAL
+        };
         drop(live);
-        let _ = timeout(POLL_INTERVAL, published.notified()).await;
+        let _ = timeout(interval, published.notified()).await;
     }
 }
 
@@ -92,13 +104,32 @@ impl LiveConfig {
         let epoch = self.catch_up(logs).await?;
         self.lease.renew(heartbeat_at);
 
-        if follower
-            .reported
-            .is_none_or(|(time, reported)| reported != epoch || time.elapsed() > REPORT_INTERVAL)
-        {
-            let report = self.cluster().build_report(&self.options.name, epoch);
+        // The others wait for news of the sessions during a switch, and of the mover's progress.
+        let cluster = self.cluster();
+        let open_sessions = self.gate.open_sessions(&cluster);
+        let move_status = self.public_move_status();
+        let news = (
+            epoch,
+            open_sessions.clone(),
+            move_status
+                .as_ref()
+                .map(|status| (status.phase, status.verified_ms)),
+        );
+        let interval = match move_status {
+            Some(_) => HEARTBEAT_INTERVAL,
+            None => REPORT_INTERVAL,
+        };
+
+        let is_due =
+            |(time, reported): &(Instant, News)| *reported != news || time.elapsed() > interval;
+        if follower.reported.as_ref().is_none_or(is_due) {
+            let report = ProxyReport {
+                open_sessions,
+                move_status,
+                ..cluster.build_report(&self.options.name, epoch)
+            };
             follower.membership.send_report(logs, &report).await?;
-            follower.reported = Some((Instant::now(), epoch));
+            follower.reported = Some((Instant::now(), news));
         }
         Ok(follower)
     }

@@ -10,12 +10,11 @@ use std::time::Duration;
 use diwan_core_clock::unix_ms;
 use diwan_core_random::random;
 use diwan_service_db_decisions::KILL_LOG;
-use diwan_storage_external_protocol::{Head, Reply, Request};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::members::Member;
-use super::shared_config::read_head;
+use super::record::{edit_record, read_record};
 use super::{ChangeError, LiveConfig};
 use crate::SharedLogs;
 use crate::session::{KillOutcome, KillRequest};
@@ -28,8 +27,6 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
 /// Age at which a request is removed, in milliseconds.
 const AGE_MS_MAX: u64 = 60_000;
 const REQUESTS_MAX: usize = 1000;
-/// Maximum number of attempts to change the requests while other proxies do the same.
-const ATTEMPTS_MAX: u64 = 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct StoredKill {
@@ -39,13 +36,8 @@ struct StoredKill {
     outcome: Option<KillOutcome>,
 }
 
-fn parse_requests(head: &Head) -> Result<Vec<StoredKill>, ChangeError> {
-    let text = head.snapshot.as_deref().unwrap_or("[]");
-    Ok(serde_json::from_str(text)?)
-}
-
 async fn read_requests(logs: &SharedLogs) -> Result<Vec<StoredKill>, ChangeError> {
-    parse_requests(&read_head(logs, KILL_LOG).await?)
+    read_record(logs, KILL_LOG).await
 }
 
 impl LiveConfig {
@@ -56,30 +48,12 @@ impl LiveConfig {
         edit: impl Fn(&mut Vec<StoredKill>),
     ) -> Result<(), ChangeError> {
         let _editing = self.editing_kills.lock().await;
-        for attempt in 1..=ATTEMPTS_MAX {
-            let head = read_head(logs, KILL_LOG).await?;
-            let mut requests = parse_requests(&head)?;
+        let edit_recent = |requests: &mut Vec<StoredKill>| {
             requests.retain(|stored| stored.sent_ms + AGE_MS_MAX > unix_ms());
-            edit(&mut requests);
+            edit(requests);
             requests.drain(..requests.len().saturating_sub(REQUESTS_MAX));
-
-            let take = Request::Take {
-                seen: head.seen,
-                owner: "proxy".into(),
-            };
-            if let Reply::Taken { term } = logs.call(KILL_LOG, take).await? {
-                let seal = Request::Seal {
-                    term,
-                    over: head.snapshot,
-                    snapshot: serde_json::to_string(&requests)?,
-                };
-                if logs.call(KILL_LOG, seal).await? == Reply::Done {
-                    return Ok(());
-                }
-            }
-            sleep(Duration::from_millis(random() % (10 * attempt))).await;
-        }
-        Err(ChangeError::Concurrent)
+        };
+        edit_record(logs, KILL_LOG, edit_recent).await
     }
 
     /// Sends a request to the other proxies. Returns `None` if none of them has the session.

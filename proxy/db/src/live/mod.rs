@@ -8,14 +8,19 @@
 //!   the rows are read (`change.rs`).
 //! - Proxies that share a log store keep the configuration there (`shared_config.rs`). They report
 //!   the epoch that they have applied (`members.rs`), and serve only under a lease (`lease.rs`).
+//! - One proxy runs a move (`moves/`). Its switch holds the transactions of all (`gate.rs`).
 
 mod change;
 mod error;
 mod follow;
+mod gate;
 mod kills;
 mod lease;
 mod members;
+mod moves;
 mod periods;
+mod record;
+mod sequences;
 mod shared_config;
 mod stored;
 
@@ -25,7 +30,7 @@ use std::time::Duration;
 use diwan_service_db_decisions::CONFIGURATION_LOG;
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -33,8 +38,10 @@ use crate::cluster::Cluster;
 use crate::config::ConfigFile;
 use crate::{Settings, SharedLogs, StartError, StartOptions};
 pub use error::ChangeError;
+use gate::TransactionGate;
 pub(crate) use lease::{EXPIRED, LEASE, Lease, presence_lock};
 use members::Member;
+use moves::MoveHandle;
 use shared_config::ConfigVersion;
 use stored::StoredConfig;
 
@@ -59,6 +66,10 @@ pub(crate) struct LiveConfig {
     changing: Mutex<()>,
     /// Lock that is held while this proxy changes the shared `KILL` requests.
     editing_kills: Mutex<()>,
+    /// Lock that is held while this proxy reserves keys for a SEQUENCE generator.
+    reserving: Mutex<()>,
+    pub(crate) gate: TransactionGate,
+    moves: MoveHandle,
     /// Wakes the task that follows the shared configuration.
     published: Arc<Notify>,
     tasks: Mutex<JoinSet<()>>,
@@ -133,10 +144,18 @@ impl LiveConfig {
             require_databases(&applied.stored, &settings)?;
         }
 
-        applied.stored.extend_periods(&mut settings);
+        applied.stored.complete(&mut settings);
         let cluster = Cluster::new(settings, options, None).await?;
         cluster.activate(None).await;
         cluster.suspend_writes(&applied.version.suspended).await;
+
+        let gate = TransactionGate::default();
+        applied
+            .version
+            .hold
+            .iter()
+            .for_each(|hold| gate.close(hold));
+        let (orders, received_orders) = mpsc::channel(1);
 
         let live = Arc::new(Self {
             lease: cluster.lease.clone(),
@@ -146,6 +165,12 @@ impl LiveConfig {
             loaded_files: Mutex::new(files.clone()),
             changing: Mutex::default(),
             editing_kills: Mutex::default(),
+            reserving: Mutex::default(),
+            gate,
+            moves: MoveHandle {
+                orders,
+                status: Default::default(),
+            },
             published: Arc::default(),
             tasks: Mutex::default(),
             runtime: Handle::current(),
@@ -188,6 +213,8 @@ impl LiveConfig {
         }
 
         live.start_periods().await;
+        let supervisor = moves::supervise_moves(Arc::downgrade(&live), received_orders);
+        live.tasks.lock().await.spawn(supervisor);
         Ok(live)
     }
 
@@ -215,6 +242,7 @@ impl LiveConfig {
         stored: Option<StoredConfig>,
     ) -> Result<(), StartError> {
         let current = self.cluster();
+        version.hold.iter().for_each(|hold| self.gate.close(hold));
         match &stored {
             // The first configuration that is stored is usually the one that the proxy runs.
             Some(stored)
@@ -233,8 +261,10 @@ impl LiveConfig {
             }
             _ => {
                 current.suspend_writes(&version.suspended).await;
-                // A shared version may include the DDL of another proxy.
-                if self.options.logs.is_some()
+                // A shared version may include the DDL of another proxy, and a switch that has
+                // failed has renamed tables.
+                if (self.options.logs.is_some() || applied.version.hold.is_some())
+                    && !version.has_schema_of(&applied.version)
                     && !current.read_schemas(&current.primaries(), 0).await
                 {
                     return Err(ChangeError::Schema.into());
@@ -242,6 +272,9 @@ impl LiveConfig {
             }
         }
 
+        if version.hold.is_none() {
+            self.gate.open();
+        }
         applied.version = version;
         if let Some(stored) = stored {
             applied.stored = stored;

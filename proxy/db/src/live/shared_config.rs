@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::ChangeError;
+use super::gate::Hold;
+use super::record::{parse_record, read_record};
 use super::stored::StoredConfig;
 use crate::SharedLogs;
 
@@ -29,6 +31,32 @@ pub(super) struct ConfigVersion {
     pub(super) suspended: Vec<String>,
     /// ID of the proxy that verifies the rows.
     pub(super) suspended_by: Option<String>,
+    #[serde(default)]
+    pub(super) mover: Option<MoverRole>,
+    /// The order to hold new transactions for the switch of a move.
+    #[serde(default)]
+    pub(super) hold: Option<Hold>,
+}
+
+/// The proxy that runs the move, or has run the last one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct MoverRole {
+    pub(super) proxy_id: String,
+    /// The epoch in which the proxy took the role.
+    pub(super) term: u64,
+}
+
+impl ConfigVersion {
+    pub(super) fn term(&self) -> Option<u64> {
+        self.mover.as_ref().map(|mover| mover.term)
+    }
+
+    /// Returns whether the only change since `former` is a new mover or a new hold. Neither changes
+    /// a table.
+    pub(super) fn has_schema_of(&self, former: &Self) -> bool {
+        self.epoch == former.epoch + 1
+            && (self.mover != former.mover || self.hold.is_some() && former.hold.is_none())
+    }
 }
 
 /// A step from one [`ConfigVersion`] to the next.
@@ -41,10 +69,27 @@ pub(super) enum Transition<'a> {
         tables: &'a [String],
     },
     /// Ends a proxy's suspension, if it still exists.
-    Resume { proxy_id: &'a str },
+    Resume {
+        proxy_id: &'a str,
+    },
     /// Replaces the configuration, unless it or the suspension has changed since `base`.
     Configure {
         base: &'a ConfigVersion,
+        stored: &'a StoredConfig,
+    },
+    /// Starts a new term of the mover.
+    Lead {
+        proxy_id: &'a str,
+    },
+    Hold(&'a Hold),
+    /// Ends the hold of this or an earlier term.
+    Release {
+        term: u64,
+    },
+    /// Replaces the configuration of epoch `configuration` for a mover, and ends its hold.
+    Move {
+        term: u64,
+        configuration: u64,
         stored: &'a StoredConfig,
     },
     /// Stores a proxy's configuration again, after the store has been restored from a backup.
@@ -57,7 +102,9 @@ pub(super) enum Transition<'a> {
 impl<'a> Transition<'a> {
     pub(super) fn stored(self) -> Option<&'a StoredConfig> {
         match self {
-            Self::Configure { stored, .. } | Self::Repair { stored, .. } => Some(stored),
+            Self::Configure { stored, .. }
+            | Self::Move { stored, .. }
+            | Self::Repair { stored, .. } => Some(stored),
             _ => None,
         }
     }
@@ -70,8 +117,10 @@ impl<'a> Transition<'a> {
         let configured = |epoch| ConfigVersion {
             epoch,
             configuration: epoch,
+            mover: current.mover.clone(),
             ..ConfigVersion::default()
         };
+        let is_current = |term| current.term() == Some(term);
 
         match self {
             Self::Suspend { proxy_id, tables } if current.suspended_by.is_none() => {
@@ -85,7 +134,26 @@ impl<'a> Transition<'a> {
             Self::Schema | Self::Resume { .. } => {}
             Self::Configure { base, .. }
                 if base.configuration == current.configuration
-                    && base.suspended_by == current.suspended_by =>
+                    && base.suspended_by == current.suspended_by
+                    && current.hold.is_none() =>
+            {
+                next = configured(next.epoch);
+            }
+            Self::Lead { proxy_id } => {
+                next.mover = Some(MoverRole {
+                    proxy_id: proxy_id.to_owned(),
+                    term: next.epoch,
+                });
+            }
+            Self::Hold(hold) if is_current(hold.term) => next.hold = Some(hold.clone()),
+            Self::Release { term } if is_current(term) => next.hold = None,
+            Self::Move {
+                term,
+                configuration,
+                ..
+            } if is_current(term)
+                && configuration == current.configuration
+                && current.suspended_by.is_none() =>
             {
                 next = configured(next.epoch);
             }
@@ -103,17 +171,8 @@ pub(super) async fn read_head(logs: &SharedLogs, log: &str) -> Result<Head, Fail
     }
 }
 
-fn parse_version(head: &Head) -> Result<ConfigVersion, ChangeError> {
-    Ok(head
-        .snapshot
-        .as_deref()
-        .map(serde_json::from_str)
-        .transpose()?
-        .unwrap_or_default())
-}
-
 pub(super) async fn read_version(logs: &SharedLogs) -> Result<ConfigVersion, ChangeError> {
-    parse_version(&read_head(logs, CONFIGURATION_LOG).await?)
+    read_record(logs, CONFIGURATION_LOG).await
 }
 
 pub(super) async fn read_configuration(
@@ -166,7 +225,7 @@ async fn try_publish(
 
     // The previous owner could publish until the takeover, so the version is read only now.
     let head = read_head(logs, CONFIGURATION_LOG).await?;
-    let version = transition.apply(&parse_version(&head)?)?;
+    let version = transition.apply(&parse_record(&head)?)?;
 
     // Store the new configuration first. It takes effect only when the version refers to it.
     if let Some(stored) = transition.stored() {

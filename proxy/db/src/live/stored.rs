@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
+use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::ChangeError;
 use crate::cluster::period_key;
-use crate::config::{ConfigFile, content_fingerprint, read_files};
+use crate::config::{
+    ConfigFile, content_fingerprint, database_definition, read_files, replace_definition,
+};
+use crate::moves::MoveRecord;
 use crate::{Settings, Severity};
 
 const FILE_NAME: &str = "configuration.json";
@@ -28,6 +33,11 @@ pub(super) struct StoredConfig {
     /// The start of the last period that `createAhead` has added, by `DATABASE.TABLE`.
     #[serde(default)]
     pub(super) periods: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) moving: Option<MoveRecord>,
+    /// Number of times that a move has switched the tables.
+    #[serde(default)]
+    pub(super) switches: u64,
 }
 
 fn file_fingerprint(file: &ConfigFile) -> String {
@@ -89,8 +99,24 @@ impl StoredConfig {
         self.files = merged;
     }
 
-    /// Adds the data nodes that `createAhead` has created to the rules.
-    pub(super) fn extend_periods(&self, settings: &mut Settings) {
+    /// Exchanges the definition of a move's database in the files with that in its record.
+    pub(super) fn exchange_definition(
+        &mut self,
+        record: &mut MoveRecord,
+    ) -> Result<(), ChangeError> {
+        let active_definition = database_definition(&self.files, &record.database);
+        let definition = std::mem::replace(&mut record.inactive_definition, active_definition);
+        Ok(replace_definition(
+            &mut self.files,
+            &record.database,
+            &definition,
+        )?)
+    }
+
+    /// Adds what is not in the files: the move, and the data nodes that `createAhead` has created.
+    pub(super) fn complete(&self, settings: &mut Settings) {
+        settings.moving = self.moving.clone().map(Arc::new);
+        settings.switches = self.switches;
         for database in &mut settings.databases {
             let until = |table: &str| self.periods.get(&period_key(&database.name, table));
             database
@@ -114,17 +140,12 @@ impl StoredConfig {
                             .join("; "),
                     )
                 })?;
-        self.extend_periods(&mut settings);
+        self.complete(&mut settings);
         Ok(settings)
     }
 
     pub(super) fn read(directory: &Path) -> Result<Option<Self>, ChangeError> {
-        let path = directory.join(FILE_NAME);
-        match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-            Ok(stored) => Ok(Some(stored)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(ChangeError::File(path, error)),
-        }
+        read_file(directory, FILE_NAME)
     }
 
     /// Stores the configuration durably, so that the next start can verify its files against it.
@@ -134,16 +155,37 @@ impl StoredConfig {
             origins: Vec::from_iter(self.origins.last().cloned()),
             ..self.clone()
         };
-
-        let path = directory.join(FILE_NAME);
-        let write = || {
-            // Only the owner can read this file, which contains passwords.
-            let mut file = tempfile::NamedTempFile::new_in(directory)?;
-            file.write_all(&serde_json::to_vec(&stored)?)?;
-            file.as_file().sync_all()?;
-            file.persist(&path)?;
-            File::open(directory)?.sync_all()
-        };
-        write().map_err(|error| ChangeError::File(path, error))
+        write_file(directory, FILE_NAME, &stored)
     }
+}
+
+/// Reads a JSON file of the data directory, if it exists.
+pub(super) fn read_file<T: DeserializeOwned>(
+    directory: &Path,
+    name: &str,
+) -> Result<Option<T>, ChangeError> {
+    let path = directory.join(name);
+    match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(ChangeError::File(path, error)),
+    }
+}
+
+/// Replaces a JSON file of the data directory durably.
+pub(super) fn write_file(
+    directory: &Path,
+    name: &str,
+    value: &impl Serialize,
+) -> Result<(), ChangeError> {
+    let path = directory.join(name);
+    let write = || {
+        // Only the owner can read the file, which may contain passwords.
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        file.write_all(&serde_json::to_vec(value)?)?;
+        file.as_file().sync_all()?;
+        file.persist(&path)?;
+        File::open(directory)?.sync_all()
+    };
+    write().map_err(|error| ChangeError::File(path, error))
 }

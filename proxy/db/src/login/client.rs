@@ -96,9 +96,7 @@ fn find_authenticated_user<'a>(
 ) -> Option<&'a User> {
     settings.users.iter().find(|user| {
         user.name == name
-            && (user.host == "%"
-                || user.host.parse() == Ok(peer)
-                || (user.host == "localhost" && peer.is_loopback()))
+            && user.may_connect_from(peer)
             && verify_auth_response(plugin, user.password.as_bytes(), salt, proof)
     })
 }

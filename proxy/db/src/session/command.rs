@@ -27,6 +27,10 @@ impl Session {
             *code,
             Code::QUIT | Code::STMT_CLOSE | Code::STMT_SEND_LONG_DATA
         ) {
+            // A pool's health check uses no table.
+            if *code != Code::PING {
+                self.pass_gate().await;
+            }
             self.refresh_configuration().await?;
         }
 
@@ -137,6 +141,7 @@ impl Session {
             if rest.is_empty() {
                 return Ok(SessionFlow::Command);
             }
+            self.pass_gate().await;
             self.refresh_configuration().await?;
         }
     }

@@ -29,7 +29,12 @@ impl Session {
         let live = self.live.clone();
         match statement {
             DistSql::Preview(sql) => {
-                let rows = self.preview_routes(sql.trim_ascii())?;
+                let mut routes = self.preview_routes(sql.trim_ascii());
+                while self.lacks_keys(&routes) {
+                    self.reserve_keys().await?;
+                    routes = self.preview_routes(sql.trim_ascii());
+                }
+                let rows = routes?;
                 self.send_strings(&["data_source_name", "actual_sql"], rows)
                     .await
             }

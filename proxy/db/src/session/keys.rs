@@ -1,6 +1,6 @@
-//! The key that an OK packet reports, and the session's value of `LAST_INSERT_ID()`.
+//! Generated keys: their reservation, the one that an OK packet reports, and the session's value of `LAST_INSERT_ID()`.
 
-use diwan_proxy_sharding::{Access, LastId, Plan};
+use diwan_proxy_sharding::{Access, LastId, Plan, SEQUENCE_EXHAUSTED, SEQUENCE_EXHAUSTED_STATE};
 use diwan_wire_mysql::{OkPacket, read_text_row};
 
 use super::{CommandError, Session};
@@ -14,6 +14,21 @@ fn distinct_sources(sources: &[usize]) -> Vec<usize> {
 }
 
 impl Session {
+    /// Returns whether a statement was not planned because a SEQUENCE generator needs a new block.
+    pub(super) fn lacks_keys<T>(&self, outcome: &Result<T, CommandError>) -> bool {
+        // A stored program can signal any error number.
+        matches!(outcome, Err(CommandError::Recoverable(error))
+            if error.number == SEQUENCE_EXHAUSTED && error.state == SEQUENCE_EXHAUSTED_STATE)
+    }
+
+    pub(super) async fn reserve_keys(&self) -> Result<(), CommandError> {
+        let has_table_locks = self.has_table_locks();
+        Ok(self
+            .live
+            .reserve_sequence_blocks(&self.cluster, &self.database, has_table_locks)
+            .await?)
+    }
+
     /// Gives the connections of a statement the session's value, instead of another session's.
     pub(super) async fn share_last_id(&mut self, sources: &[usize]) -> Result<(), CommandError> {
         let sql = format!("SET last_insert_id = {}", self.context.last_insert_id);

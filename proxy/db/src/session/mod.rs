@@ -92,6 +92,12 @@ pub(crate) struct HeldConnection {
     pin: Option<pins::Pin>,
 }
 
+impl HeldConnection {
+    fn is_using_tables(&self) -> bool {
+        self.branch.is_some() || self.backend.has_locked_tables()
+    }
+}
+
 /// Whether a session reads the next command or closes.
 enum SessionFlow {
     Command,
@@ -287,6 +293,7 @@ impl Session {
 
         self.release_connections();
         self.handle.begin_activity(None);
+        self.handle.set_admitted(self.is_using_tables());
         if self.handle.activity().is_interrupted {
             // Wait for any in-flight `KILL QUERY`, so that it cannot hit the next statement on a
             // retained connection.

@@ -6,11 +6,27 @@ use std::time::Instant;
 use diwan_proxy_sharding::Plan;
 use diwan_wire_mysql::ServerError;
 
-use super::{CommandError, Session};
+use super::{CommandError, HeldConnection, Session};
+use crate::LogicalDatabase;
 use crate::backend::{BackendError, INTERRUPTED};
 use crate::cluster::Database;
 
 impl Session {
+    /// Returns whether a server has an open transaction or table locks of this session.
+    pub(super) fn is_using_tables(&self) -> bool {
+        self.held.values().any(HeldConnection::is_using_tables)
+    }
+
+    /// Waits while a move switches the tables, unless the session must first finish a transaction.
+    pub(super) async fn pass_gate(&mut self) {
+        self.handle.set_admitted(true);
+        if self.live.gate.is_closed() && !self.is_using_tables() {
+            self.release_connections();
+            let database = self.selected.as_ref().map(|database| &*database.name);
+            Box::pin(self.live.gate.wait(&self.handle, database)).await;
+        }
+    }
+
     /// Fails if the session has lost its user, its default database or state on a server.
     pub(super) async fn refresh_configuration(&mut self) -> Result<(), CommandError> {
         if !self.cluster.lease.is_valid() {
@@ -51,8 +67,7 @@ impl Session {
     /// snapshot, or that is not among the locked ones.
     fn may_keep_periods(&self) -> bool {
         let current = self.live.cluster();
-        let mut held = self.held.values();
-        held.any(|held| held.branch.is_some() || held.backend.has_locked_tables())
+        self.is_using_tables()
             && current.databases_with_periods().next().is_some()
             && current.settings.files == self.cluster.settings.files
     }
@@ -95,6 +110,23 @@ impl Session {
         Ok(())
     }
 
+    /// Returns whether the session's view of the rows may predate the end of a move's copy.
+    fn is_using_moved_tables(&self) -> bool {
+        let settings = &self.cluster.settings;
+        let may_be_moved = |database: &&LogicalDatabase| {
+            let moving = settings.moving.as_ref();
+            moving.is_none_or(|record| record.database == database.name)
+        };
+        let databases = settings.databases.iter().filter(may_be_moved);
+        databases
+            .flat_map(|database| &database.sources)
+            .any(|(_, source)| {
+                self.held
+                    .get(source)
+                    .is_some_and(HeldConnection::is_using_tables)
+            })
+    }
+
     pub(super) fn adopt_configuration(&mut self) -> Result<(), ServerError> {
         let cluster = self.live.cluster();
         let mut users = cluster.settings.users.iter();
@@ -125,6 +157,13 @@ impl Session {
                 b"HY000",
                 "The !ENCRYPT rule has changed, please retry transaction",
             ));
+        }
+
+        if cluster.settings.switches != self.cluster.settings.switches
+            && self.is_using_moved_tables()
+        {
+            let text = "The tables have been moved, please retry transaction";
+            return Err(ServerError::new(1412, b"HY000", text));
         }
 
         self.user = user.clone();

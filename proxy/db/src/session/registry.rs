@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed, Ordering::SeqCst};
 
 use diwan_core_random::random;
 use parking_lot::{Mutex, MutexGuard};
@@ -51,6 +51,8 @@ pub(crate) struct SessionHandle {
     pub(crate) peer: SocketAddr,
     is_close_requested: AtomicBool,
     is_killed: AtomicBool,
+    /// Whether the session runs a statement or has a transaction, so that a switch must wait for it.
+    is_admitted: AtomicBool,
     pub(crate) close_requested: Notify,
     /// Lock held while a `KILL QUERY` is in flight.
     pub(crate) kill_lock: tokio::sync::Mutex<()>,
@@ -128,6 +130,14 @@ impl SessionHandle {
     pub(crate) fn is_killed(&self) -> bool {
         self.is_killed.load(Relaxed)
     }
+
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.is_admitted.load(SeqCst)
+    }
+
+    pub(crate) fn set_admitted(&self, is_admitted: bool) {
+        self.is_admitted.store(is_admitted, SeqCst);
+    }
 }
 
 /// All sessions, keyed by the ID that `CONNECTION_ID()` returns.
@@ -174,6 +184,7 @@ impl SessionRegistry {
             peer,
             is_close_requested: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
+            is_admitted: AtomicBool::new(false),
             close_requested: Notify::new(),
             kill_lock: tokio::sync::Mutex::default(),
             activity: Mutex::new(SessionActivity {

@@ -234,14 +234,21 @@ impl Session {
     /// Executes a plan, or runs the statement as a federation if the shards cannot answer it.
     pub(super) async fn run_or_federate(
         &mut self,
-        plan: Result<Plan, Rejection>,
+        mut plan: Result<Plan, Rejection>,
         sql: &[u8],
         parameters: Option<&[Parameter]>,
     ) -> Result<(ResponseEnd, OkPacket), CommandError> {
-        let outcome = match self.try_plan(plan, sql, parameters).await {
-            Ok(Ok(response)) => return Ok(response),
-            Ok(Err(rejection)) => Box::pin(self.federate(sql, parameters, rejection)).await,
-            Err(error) => Err(error),
+        let outcome = loop {
+            let outcome = match self.try_plan(plan, sql, parameters).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(rejection)) => Box::pin(self.federate(sql, parameters, rejection)).await,
+                Err(error) => Err(error),
+            };
+            if !self.lacks_keys(&outcome) {
+                break outcome;
+            }
+            Box::pin(self.reserve_keys()).await?;
+            plan = self.plan_statement(sql, parameters.unwrap_or_default());
         };
 
         if matches!(
@@ -307,6 +314,9 @@ impl Session {
             if self.cluster.is_retired() {
                 self.live.cluster().admit_write(sql)?;
             }
+        }
+        if plan.access == Access::Define {
+            self.cluster.admit_definition(&self.database.name, sql)?;
         }
         if plan.access != Access::Read {
             self.wait_for_primaries(parts).await?;

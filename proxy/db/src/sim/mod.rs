@@ -3,10 +3,11 @@
 //! Clients transfer money while proxies and databases crash at any step, and messages are lost or
 //! delayed. Time is virtual, and each run is determined by its seed.
 //!
-//! The simulation runs the production code of `xa/`. Use
+//! The simulation runs the production code of `xa/`, and `moves/` has a second one. Use
 //! `SEEDS=1..100000 cargo test -p diwan-proxy-db --lib sim::` to run more seeds.
 
 mod database;
+mod moves;
 mod simulation;
 mod store;
 

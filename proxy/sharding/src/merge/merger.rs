@@ -10,7 +10,7 @@ use super::{
     Column, DirectedValue, Format, Grouping, ResolvedKey, RowMerge, SortKey, Step,
     comparison_column, row_sort_key,
 };
-use crate::{DDL_RECORD_PREFIX, LogicalNames, Rejection};
+use crate::{LogicalNames, Rejection, is_internal_table};
 
 struct BufferedRow {
     key: Vec<DirectedValue>,
@@ -431,7 +431,7 @@ impl Merger {
             .first()
             .and_then(Option::as_deref)
             .unwrap_or_default();
-        if !first.starts_with(DDL_RECORD_PREFIX.as_bytes())
+        if !is_internal_table(first)
             && self
                 .like
                 .as_ref()

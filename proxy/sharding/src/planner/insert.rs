@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::insert_keys::{KeyValue, has_gaps};
+use super::sequences::KeyRequest;
 use super::shard_selection::Placement;
 use super::{PlanRequest, select};
 use crate::constant::{Literal, is_utf8, stored_key};
@@ -12,7 +13,7 @@ use crate::rewrite::{
     Edit, EditPart, Rewriter, RewrittenStatement, quote_identifier, string_literal, table_edits,
 };
 use crate::route::TableRouter;
-use crate::rules::ShardedTable;
+use crate::rules::{Generator, ShardedTable};
 use crate::schema;
 use crate::syntax::{
     Column, Expression, ExpressionKind, Insert, InsertRows, ItemValue, Query, QueryBody,
@@ -504,17 +505,33 @@ impl InsertTarget<'_, '_> {
         let is_auto_increment = self
             .column(&key.column)
             .is_some_and(|column| column.is_auto_increment);
-        let needs_key = |row: &[&Expression]| {
+        let key_value = |row: &[&Expression]| {
             let value = key_index.and_then(|index| row.get(index)).copied();
-            request.classify_key_value(value, is_auto_increment) == KeyValue::Generated
+            request.classify_key_value(value, is_auto_increment)
         };
+        let needs_key = |row: &[&Expression]| key_value(row) == KeyValue::Generated;
 
         let key_count = rows.iter().filter(|row| needs_key(row)).count();
         let context = request.context;
-        let mut keys = request
-            .keys
-            .generate_batch(key.generator, context.now_ms, key_count, context.key_step)?
-            .into_iter();
+        let keys = if key.generator == Generator::Sequence {
+            request.planner.sequences.take(&KeyRequest {
+                table: &self.table.name,
+                column_name: &key.column,
+                column: self.column(&key.column),
+                count: key_count as u64,
+                step: context.key_step.max(1).into(),
+                explicit_max: rows.iter().filter_map(|row| key_value(row).number()).max(),
+            })?
+        } else {
+            request.keys.generate_batch(
+                key.generator,
+                context.now_ms,
+                key_count,
+                context.key_step,
+            )?
+        };
+
+        let mut keys = keys.into_iter();
         Ok(rows
             .iter()
             .map(|row| if needs_key(row) { keys.next() } else { None })

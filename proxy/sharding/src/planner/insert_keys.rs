@@ -18,6 +18,16 @@ pub(super) enum KeyValue {
     Unknown,
 }
 
+impl KeyValue {
+    /// Returns the value if it is a positive integer.
+    pub(super) fn number(self) -> Option<u64> {
+        match self {
+            Self::Explicit(number) => number,
+            Self::Generated | Self::Unknown => None,
+        }
+    }
+}
+
 impl Table {
     pub(super) fn auto_increment_column(&self) -> Option<&Column> {
         self.columns.iter().find(|column| column.is_auto_increment)

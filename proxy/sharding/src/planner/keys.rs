@@ -98,6 +98,7 @@ impl Keys {
             #[cfg(test)]
             Generator::Fixed(value) => Ok(vec![Value::Integer(value.into()); count]),
             Generator::Uuid => Ok((0..count).map(|_| state.next_uuid()).collect()),
+            Generator::Sequence => unreachable!("the keys of a sequence come from its block"),
             Generator::Snowflake {
                 vibration_max,
                 offset_minutes,

@@ -9,6 +9,7 @@ mod derived_plans;
 mod dynamic_sql;
 mod effects;
 mod federation;
+mod forecast;
 mod functions;
 mod insert;
 mod insert_keys;
@@ -18,6 +19,7 @@ mod new_tables;
 mod qualifiers;
 mod query;
 mod select;
+mod sequences;
 mod shard_selection;
 mod stored_keys;
 mod union;
@@ -38,7 +40,7 @@ use crate::schema::{FunctionEffect, Schema};
 use crate::syntax::{self, Statement, TableName};
 use crate::{
     Access, Action, CatalogRead, CatalogRows, Command, Context, FoundRows, LastId, LogicalNames,
-    Merge, Part, Plan, Prepared, Rejection, Value,
+    MOVE_TABLE_PREFIX, Merge, Part, Plan, Prepared, Rejection, Value,
 };
 use cache::StatementCache;
 pub use connection_state::ConnectionState;
@@ -47,9 +49,12 @@ pub use federation::{
     Claim, Federation, Fragment, FragmentRows, JoinKeys, LimitedWrite, Subquery, WriteStep,
     is_invalid_date, json_expression,
 };
+pub use forecast::Forecast;
 pub use keys::{Keys, Worker};
 pub use qualifiers::Qualifier;
 pub(crate) use qualifiers::statement_tables;
+use sequences::Sequences;
+pub use sequences::{SEQUENCE_EXHAUSTED, SEQUENCE_EXHAUSTED_STATE, SequenceDemand};
 
 /// Statement planner, shared by all sessions of a logical database.
 #[derive(Debug)]
@@ -58,6 +63,7 @@ pub struct Planner {
     pub(crate) database: String,
     pub(crate) schema: RwLock<Arc<Schema>>,
     pub(crate) keys: Keys,
+    sequences: Sequences,
     pub(crate) cache: StatementCache,
     pub(crate) templates: RouteTemplates,
     pub(crate) names: Arc<LogicalNames>,
@@ -99,9 +105,15 @@ impl Planner {
             rules,
             database: options.database,
             keys: Keys::new(options.worker, options.seed),
+            sequences: Sequences::default(),
             templates: RouteTemplates::default(),
             cache: StatementCache::new(options.cache_bytes_max),
         }
+    }
+
+    /// Returns the planner's rules.
+    pub fn rules(&self) -> &Rules {
+        &self.rules
     }
 
     /// Returns the planner's key generator.
@@ -238,6 +250,23 @@ impl Planner {
                 "MySQL and MariaDB interpret a comment such as /*!80000 .. */ differently",
                 "Remove the comment",
             ));
+        }
+
+        // The column rules do not apply to a move's copy of a table.
+        let is_copy = |index| {
+            lexed.is_identifier(index)
+                && lexed
+                    .unquoted_name(index)
+                    .to_lowercase()
+                    .starts_with(MOVE_TABLE_PREFIX)
+        };
+        if self.rules.has_protected_columns()
+            && (0..lexed.tokens.len())
+                .any(|index| lexed.text(index).len() > MOVE_TABLE_PREFIX.len() && is_copy(index))
+        {
+            let text = "The tables of a move can only be used directly on their servers";
+            // 1142 is ER_TABLEACCESS_DENIED_ERROR.
+            return Err(Rejection::new(1142, b"42000", text, ""));
         }
         Ok(lexed)
     }

@@ -120,6 +120,8 @@ pub(crate) enum Generator {
         offset_minutes: Option<i16>,
     },
     Uuid,
+    /// Consecutive integers from blocks that the proxy reserves.
+    Sequence,
     /// A generator that returns a constant, as in ShardingSphere's tests.
     #[cfg(test)]
     Fixed(u64),

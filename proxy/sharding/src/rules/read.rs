@@ -264,6 +264,7 @@ impl<'a> RuleReader<'a> {
                 offset_minutes,
             },
             "UUID" => Generator::Uuid,
+            "SEQUENCE" => Generator::Sequence,
             #[cfg(test)]
             "REWRITE.FIXTURE" => Generator::Fixed(1),
             _ => {

@@ -1,6 +1,7 @@
 //! `diwan db`: the database proxy.
 
 mod inspect;
+mod moves;
 mod shared_logs;
 mod tx;
 
@@ -55,7 +56,7 @@ pub(super) struct Db {
     /// PEM file with the private key of the certificate
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// Address on which the proxy serves health, metrics and open transactions over HTTP
+    /// Address on which the proxy serves health, metrics, open transactions and moves over HTTP
     #[arg(id = "admin_listen", long = "admin", value_name = "IP:PORT")]
     admin: Option<SocketAddr>,
 }
@@ -79,6 +80,8 @@ enum Action {
     Statements(inspect::StatementsQuery),
     /// Inspect and resolve the cross-database transactions of a running proxy
     Tx(tx::Tx),
+    /// Move a database into other shards while clients use it
+    Move(moves::Move),
 }
 
 type Error = Box<dyn std::error::Error>;
@@ -123,6 +126,7 @@ fn print_users(settings: &Settings) {
 fn run_command(arguments: &Db) -> Result<ExitCode, Error> {
     let path = match (&arguments.action, &arguments.config) {
         (Some(Action::Tx(arguments)), _) => return tx::run_tx_command(arguments),
+        (Some(Action::Move(arguments)), _) => return moves::run_move_command(arguments),
         (Some(Action::Status(proxy)), _) => return inspect::print_status(proxy),
         (Some(Action::Statements(query)), _) => return inspect::print_statements(query),
         (Some(Action::Check { config, .. }), _) | (None, Some(config)) => config,
