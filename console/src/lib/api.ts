@@ -1364,6 +1364,39 @@ export interface MetricsStatus {
 /** Misfire strategy: the action taken for due times that were missed. */
 export type Misfire = "DO_NOTHING" | "FIRE_ONCE_NOW" | "FIRE_ALL";
 
+export type MovePhase = "starting" | "copying" | "following" | "verifying" | "stopped";
+
+/** The progress of a move of a logical database, and the response to `GET /move` at a proxy. */
+export interface MoveStatus {
+  database: string;
+  /** Name of the proxy that runs the move. */
+  proxy: string;
+  phase: MovePhase;
+  /** Whether clients use the new tables. Changes are then copied to the old ones. */
+  is_switched: boolean;
+  tables: number;
+  /** Number of rows that the current copy or verification has read. */
+  rows_done: number;
+  /** The servers' estimate of the number of rows that it must read. */
+  rows_total: number;
+  remaining_seconds: number | null;
+  rows_per_second_max: number;
+  /** Age of the oldest change that may not have been copied yet. */
+  lag_ms: number | null;
+  /** Number of changed rows that are locked or cannot be stored, and will be copied later. */
+  pending_rows: number;
+  /** The end of the last verification, if one has finished since the last copy. */
+  verified_ms: number | null;
+  /** Number of rows that differed in that verification. */
+  differences: number;
+  /** The reason why the copy is pausing. */
+  yields_to: string | null;
+  /** The causes that stop the move or block a switch. They contain no values of rows. */
+  problems: string[];
+  /** Examples of the affected rows. Only the proxy that runs the move has them, and it sends them */
+  examples: string[];
+}
+
 /** A namespace. It exists if it was created explicitly or has an item. */
 export interface Namespace {
   /** The ID that clients use. The default namespace is `public`. */
@@ -1743,6 +1776,12 @@ export interface ProxyReport {
   tables_running_out: string[];
   /** The 10 costliest shapes and the 10 latest slow statements, each cut at 300 characters. */
   statements: Statements;
+  /** False for a proxy of a release without moves, which would not take part in a switch. */
+  supports_moves: boolean;
+  /** The progress of a move, if this proxy runs it. */
+  move_status: MoveStatus | null;
+  /** Up to 10 sessions whose transactions a switch is waiting for. */
+  open_sessions: string[];
 }
 
 export interface ProxyRoute {

@@ -3,12 +3,14 @@
   import type { Database, ProxyList } from "../../lib/api";
   import { Badge, Page, Table, Time } from "../../ui";
   import { m, transactionStates } from "./messages";
+  import MoveCard from "./MoveCard.svelte";
 
   /** The lag above which a proxy stops reading from a replica. */
   const LAG_SECONDS_MAX = 5;
 
   const list = poll<ProxyList>("/db/v1/proxies", 2000);
   const running = $derived(list.data?.reports.filter((proxy) => proxy.running) ?? []);
+  const move = $derived(running.find((proxy) => proxy.move_status)?.move_status);
   const sources = $derived(running.flatMap(({ name, databases }) => databases.map((source) => ({ ...source, proxy: name }))));
   const transactions = $derived(running.flatMap(({ name, transactions }) => transactions.map((open) => ({ ...open, proxy: name }))));
 
@@ -63,6 +65,8 @@
       <td><Time ms={proxy.reported_ms} relative /></td>
     {/snippet}
   </Table>
+
+  {#if move}<MoveCard status={move} />{/if}
 
   {#if running.length > 0}
     <Table

@@ -1,4 +1,4 @@
-import { defineMessages } from "../../lib";
+import { defineMessages, plural } from "../../lib";
 
 export const m = defineMessages({
   title: ["Database proxies", "数据库代理"],
@@ -14,6 +14,25 @@ export const m = defineMessages({
   epoch: ["Rules version", "规则版本"],
   clients: ["Clients", "客户端"],
   reported: ["Last report", "最近上报"],
+
+  moveOf: [(database: string) => `Move of ${database}`, (database) => `${database} 的迁移`],
+  movePhase: ["Phase", "阶段"],
+  tablesInUse: ["Clients use", "客户端正在使用"],
+  oldTables: ["The old tables", "旧表"],
+  newTables: ["The new tables", "新表"],
+  progress: ["Progress", "进度"],
+  rowsOf: [
+    (done: string, total: string, share: string) => `${done} of about ${total} rows (${share})`,
+    (done, total, share) => `${done} 行，共约 ${total} 行（${share}）`,
+  ],
+  timeLeft: ["Time left", "预计剩余时间"],
+  moveLag: ["Lag of the copy", "复制延迟"],
+  deferredRows: ["Deferred rows", "待重试的行"],
+  waitingFor: [(cause: string) => `The copy waits for ${cause}`, (cause) => `复制正在等待：${cause}`],
+  verified: ["Last verification", "最近一次校验"],
+  notVerified: ["None since the last copy", "上次复制后尚未校验"],
+  equal: ["All rows were equal", "所有行一致"],
+  differences: [(count: number) => `${plural(count, "row")} differed`, (count) => `${count} 行不一致`],
 
   sources: ["Data sources", "数据源"],
   role: ["Role", "角色"],
@@ -55,4 +74,12 @@ export const transactionStates = defineMessages({
   ending: ["In recovery", "恢复中"],
   elsewhere: ["Owned by another proxy", "属于其他代理"],
   foreign: ["Needs an operator", "需要人工处理"],
+});
+
+export const movePhases = defineMessages({
+  starting: ["Starting", "启动中"],
+  copying: ["Copying rows", "复制存量数据"],
+  following: ["Copying changes", "同步增量变更"],
+  verifying: ["Verifying", "校验中"],
+  stopped: ["Stopped", "已停止"],
 });
