@@ -1,7 +1,7 @@
 //! The prediction of how rules would run the statements of a recorded shape.
 
 use super::Planner;
-use crate::{Action, Context, Rejection, Value, placeholders};
+use crate::{Action, Context, Merge, Rejection, Value, placeholders};
 
 /// The way in which a statement would run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +76,11 @@ impl Planner {
 
     fn forecast_statement(&self, sql: &[u8], values: &[Value], context: &Context) -> Forecast {
         match self.plan(sql, values, context).map(|plan| plan.action) {
+            // No condition could make a change of a broadcast table reach fewer copies.
+            Ok(Action::Run {
+                merge: Merge::Copies { .. } | Merge::Same,
+                ..
+            }) => Forecast::Shards(1),
             Ok(Action::Run { parts, .. }) => Forecast::Shards(parts.len()),
             Ok(Action::Session(_)) => Forecast::Shards(1),
             Err(rejection) => {
