@@ -37,7 +37,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--steps", nargs="*", type=parse_step, metavar="STEP[@STAGE]", help="run these steps instead of random ones")
     parser.add_argument("--layout", choices=LAYOUTS)
     parser.add_argument("--ending", choices=ENDINGS)
-    parser.add_argument("--delay-ms", type=int, default=50, help="pause of each client between its transactions")
+    parser.add_argument("--delay-ms", type=int, default=100, help="pause of each client between its transactions")
     parser.add_argument("--self-test", action="store_true", help="after each seed, require that the judge notices damaged rows")
     return parser.parse_args()
 

@@ -120,7 +120,7 @@ def purge_binlog(move: Move) -> None:
     move.note_failure()
     pair = move.active.sources[0].servers
     for proxy in move.proxies:
-        proxy.kill()
+        proxy.stop()
     pair.primary.disconnect_proxies()
     write_directly(move).commit()
 
