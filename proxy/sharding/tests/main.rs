@@ -5,6 +5,7 @@ mod alternative_keys;
 mod applications;
 mod federation;
 mod merging;
+mod moves;
 mod planning;
 mod privileges;
 mod protection;

@@ -83,7 +83,15 @@ pub(super) async fn run_move_command(proxy: Proxy, call: ApiRequest) -> Result<R
     }
     match call.path_parameter("verb") {
         "plan" => respond(Box::pin(live.plan_move(&request)).await),
-        "start" => respond(Box::pin(live.start_move(&request)).await),
+        "start" => {
+            // A change must finish even if its client disconnects.
+            let start = diwan_core_cold::spawn(async move { live.start_move(&request).await });
+            respond(
+                start
+                    .await
+                    .map_err(|error| ApiError::new(ErrorCode::Internal, error))?,
+            )
+        }
         "status" => respond(live.move_status().await),
         "verify" => respond(live.verify_move().await),
         "switch" => respond(live.switch_move(Side::New, &request).await),

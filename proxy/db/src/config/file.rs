@@ -256,3 +256,51 @@ pub(crate) fn routing_rules(settings: &Settings, database: &str) -> String {
     };
     format!("{:?} {}", config.rules.sources(), write_yaml(&rules))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::read_files;
+
+    const SOURCES: &str = "dataSources: {ds: {url: 'jdbc:mysql://old/shop', username: app}}\n";
+    const NEW: &str = "dataSources: {a: {url: 'jdbc:mysql://new/a', username: app}, \
+        b: {url: 'jdbc:mysql://new/b', username: app}}\nrules:\n- !BROADCAST {tables: [unit]}\n";
+
+    #[test]
+    fn replacing_a_definition_keeps_the_name_and_the_global_settings() {
+        let users = "authority: {users: [{user: ann@%, password: x}]}\n";
+        let old_users = "rules:\n- !AUTHORITY {users: ['ann@%:x']}\n- !SINGLE {tables: ['*.*']}\n";
+        for texts in [
+            vec![format!("{users}{SOURCES}")],
+            vec![format!("{old_users}{SOURCES}")],
+            vec![users.to_owned(), format!("databaseName: shop\n{SOURCES}")],
+            vec![old_users.to_owned(), format!("schemaName: shop\n{SOURCES}")],
+        ] {
+            let to_file = |text: &String| ConfigFile::from_text("file.yaml", text);
+            let mut files: Vec<ConfigFile> = texts.iter().map(to_file).collect();
+            let before = read_files(&files).unwrap();
+            let old = database_definition(&files, "shop");
+            let new = database_definition(&[ConfigFile::from_text("new.yaml", NEW)], "shop");
+
+            replace_definition(&mut files, "shop", &new).unwrap();
+            let switched = read_files(&files).unwrap();
+            assert_eq!(switched.databases[0].name, "shop", "{texts:?}");
+            assert_eq!(
+                (switched.sources.len(), &switched.users),
+                (2, &before.users)
+            );
+            assert_ne!(
+                routing_rules(&switched, "shop"),
+                routing_rules(&before, "shop")
+            );
+
+            replace_definition(&mut files, "shop", &old).unwrap();
+            let reverted = read_files(&files).unwrap();
+            assert_eq!(
+                routing_rules(&reverted, "shop"),
+                routing_rules(&before, "shop")
+            );
+            assert_eq!(reverted.sources[0].address, before.sources[0].address);
+        }
+    }
+}

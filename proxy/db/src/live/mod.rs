@@ -38,7 +38,7 @@ use crate::cluster::Cluster;
 use crate::config::ConfigFile;
 use crate::{Settings, SharedLogs, StartError, StartOptions};
 pub use error::ChangeError;
-use gate::TransactionGate;
+use gate::{Hold, TransactionGate};
 pub(crate) use lease::{EXPIRED, LEASE, Lease, presence_lock};
 use members::Member;
 use moves::MoveHandle;
@@ -99,15 +99,23 @@ async fn read_stored_config(options: &StartOptions) -> Result<AppliedConfig, Cha
         }
     }
 
-    let stored = options
-        .data
-        .as_deref()
-        .map(StoredConfig::read)
-        .transpose()?;
-    Ok(AppliedConfig {
-        stored: stored.flatten().unwrap_or_default(),
-        ..AppliedConfig::default()
-    })
+    let stored = match &options.data {
+        Some(directory) => StoredConfig::read(directory)?.unwrap_or_default(),
+        None => StoredConfig::default(),
+    };
+
+    // The last run may have ended in a switch, so clients wait until the mover has checked that.
+    let hold = stored.moving.as_ref().map(|record| Hold {
+        term: 0,
+        database: record.database.clone(),
+        deadline_ms: 0,
+        kills_sessions: false,
+    });
+    let version = ConfigVersion {
+        hold,
+        ..ConfigVersion::default()
+    };
+    Ok(AppliedConfig { version, stored })
 }
 
 /// Fails if a starting proxy lacks a shared database, and so probably belongs to another
@@ -192,6 +200,10 @@ impl LiveConfig {
         // The other proxies respect a suspension only if its owner is in their list.
         while live.lease.wait_until_valid().await.is_err() {}
 
+        // A hold blocks all changes, and only a mover ends it.
+        let supervisor = moves::supervise_moves(Arc::downgrade(&live), received_orders);
+        live.tasks.lock().await.spawn(supervisor);
+
         // If the files are newer, publish them like any other change, and retry temporary failures.
         while !live.applied.lock().await.stored.includes(&files) {
             match live.reload(files.clone()).await {
@@ -213,8 +225,6 @@ impl LiveConfig {
         }
 
         live.start_periods().await;
-        let supervisor = moves::supervise_moves(Arc::downgrade(&live), received_orders);
-        live.tasks.lock().await.spawn(supervisor);
         Ok(live)
     }
 

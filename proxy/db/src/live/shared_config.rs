@@ -314,6 +314,38 @@ mod tests {
     }
 
     #[test]
+    fn only_the_mover_of_the_current_term_can_switch() {
+        let stored = &StoredConfig::default();
+        let lead = |version| Transition::Lead { proxy_id: "a" }.apply(version).unwrap();
+        let switch = |term| Transition::Move {
+            term,
+            configuration: 0,
+            stored,
+        };
+        let hold = &Hold {
+            term: 1,
+            database: "shop".into(),
+            deadline_ms: 5000,
+            kills_sessions: false,
+        };
+
+        let initial = ConfigVersion::default();
+        let held = Transition::Hold(hold).apply(&lead(&initial)).unwrap();
+        let reload = Transition::Configure {
+            base: &held,
+            stored,
+        };
+        assert!(reload.apply(&held).is_err());
+        assert_eq!(switch(1).apply(&held).unwrap().hold, None);
+
+        let taken_over = lead(&held);
+        assert_eq!(taken_over.hold.as_ref(), Some(hold));
+        assert!(switch(1).apply(&taken_over).is_err());
+        assert!(Transition::Release { term: 1 }.apply(&taken_over).is_err());
+        assert!(Transition::Release { term: 3 }.apply(&taken_over).is_ok());
+    }
+
+    #[test]
     fn repair_applies_only_to_a_store_with_an_older_epoch() {
         let repair = Transition::Repair {
             epoch: 7,

@@ -520,7 +520,10 @@ impl InsertTarget<'_, '_> {
                 column: self.column(&key.column),
                 count: key_count as u64,
                 step: context.key_step.max(1).into(),
-                explicit_max: rows.iter().filter_map(|row| key_value(row).number()).max(),
+                explicit: rows
+                    .iter()
+                    .filter_map(|row| key_value(row).number())
+                    .collect(),
             })?
         } else {
             request.keys.generate_batch(

@@ -50,8 +50,8 @@ pub(super) struct KeyRequest<'a> {
     pub column: Option<&'a Column>,
     pub count: u64,
     pub step: u64,
-    /// The largest key that the statement provides itself.
-    pub explicit_max: Option<u64>,
+    /// The keys that the statement provides itself.
+    pub explicit: Vec<u64>,
 }
 
 impl Sequences {
@@ -65,7 +65,7 @@ impl Sequences {
             .and_then(|column| integer_range(&column.sql_type));
         let key_max = range.map_or(u64::MAX, |(_, max)| max as u64);
         // A server rejects a larger key, which must not exhaust the sequence.
-        if let Some(explicit) = request.explicit_max.filter(|key| *key < key_max) {
+        for explicit in request.explicit.iter().filter(|key| **key < key_max) {
             sequence.block.start = sequence.block.start.max(explicit + 1);
         }
         if request.count == 0 {
