@@ -27,17 +27,12 @@ const COMPARED_VARIABLES: [&str; 7] = [
 ];
 
 /// Statements on a table that does not exist, and the privileges whose absence they report first.
-const PROBES: [(&str, &str); 4] = [
+const PROBES: [(&str, &str); 3] = [
     ("SELECT 1 FROM diwan_move_absent", "SELECT"),
     ("DELETE FROM diwan_move_absent", "DELETE"),
     (
         "RENAME TABLE diwan_move_absent TO diwan_move_absent_too",
         "ALTER, DROP, CREATE, INSERT",
-    ),
-    // Without this privilege, triggers are invisible.
-    (
-        "CREATE TRIGGER diwan_move_absent BEFORE INSERT ON diwan_move_absent FOR EACH ROW DO 1",
-        "TRIGGER",
     ),
 ];
 
@@ -73,6 +68,11 @@ impl Server {
             {
                 problems.push(format!("grant {privileges} on {database}.* to {user}"));
             }
+        }
+
+        // MySQL hides the triggers from an account that may not create them.
+        if !primary.is_mariadb && !has_trigger_privilege(primary).await? {
+            problems.push(format!("grant TRIGGER on {database}.* to {user}"));
         }
 
         let lock = locking_clause(ReadMode::Locking, primary.is_mariadb);
@@ -120,6 +120,28 @@ impl Server {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Reads the grants, because an attempt to create a trigger fails earlier on a server with a binary
+/// log. The result includes those of the active roles.
+async fn has_trigger_privilege(primary: &mut Primary) -> Result<bool, MoveError> {
+    for [grant] in text_rows(primary.query("SHOW GRANTS").await?) {
+        let Some((privileges, rest)) = grant.split_once(" ON ") else {
+            continue;
+        };
+        let has_privilege =
+            privileges.contains(" TRIGGER") || privileges.contains(" ALL PRIVILEGES");
+        let Some((databases, _)) = rest.split_once(".* TO ").filter(|_| has_privilege) else {
+            continue;
+        };
+
+        let pattern = hex::encode(databases.trim_matches('`').replace("``", "`"));
+        let sql = format!("SELECT CAST(DATABASE() AS BINARY) LIKE X'{pattern}'");
+        if databases == "*" || primary.query_value(&sql).await? == "1" {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 pub(super) async fn read_servers(
