@@ -5,6 +5,7 @@ import json
 import subprocess
 import tempfile
 from pathlib import Path
+from random import Random
 
 from testkit import eventually, eventually_equal, http_request
 
@@ -162,17 +163,18 @@ def rows_are_split_by_month(shop):
         assert [it.direct().value(f"SELECT COUNT(*) FROM shop_0.item_20260{month}") for month in [1, 2]] == [0, 2]
 
 
-def a_decimal_in_json_is_never_changed(shop):
-    with shop([ITEM, ITEMS]) as it:
-        it.copy()
-        it.client()("UPDATE item SET note = JSON_OBJECT('price', 1.50) WHERE id = 1")
-        if MYSQL_PROGRAMS:
-            assert "cannot be copied exactly" in it.move("switch", code=1)
-            it.client()("UPDATE item SET note = CAST(CAST(note AS CHAR) AS JSON)")
+def the_numbers_in_json_keep_their_digits(shop):
+    random = Random(1)
+    doubles = [f"{random.uniform(1, 9)!r}e{random.choice([0, 0, 2, random.randrange(-30, 30)])}" for _ in range(2000)]
+    decimals = [f"{random.uniform(-1, 1) * 10 ** random.randrange(-20, 25):.{random.randrange(25)}f}" for _ in range(2000)]
+    notes = [f"JSON_OBJECT('it''s', JSON_ARRAY({', '.join(numbers)}))" for numbers in [doubles, decimals]]
+    notes.append("JSON_EXTRACT(JSON_ARRAY(1.50), '$[0]')")
 
-        before = it.client()("SELECT note FROM item WHERE id = 1")
+    with shop([ITEM, ITEMS, *(f"UPDATE item SET note = {note} WHERE owner = {owner}" for owner, note in enumerate(notes))]) as it:
+        before = it.client()("SELECT note FROM item ORDER BY id")
+        it.copy()
         it.move("switch")
-        assert it.client()("SELECT note FROM item WHERE id = 1") == before
+        assert it.client()("SELECT note FROM item ORDER BY id") == before
 
 
 def changes_without_full_rows_stop_the_move(shop):
@@ -240,17 +242,74 @@ def rules_cannot_change_during_a_move(shop):
         assert it.client()("SELECT id FROM unit") == [(1,)]
 
 
+def a_mask_outlasts_a_switch_and_a_revert(shop):
+    mask = "- !MASK {tables: {item: {columns: {code: {maskAlgorithm: hash}}}}, maskAlgorithms: {hash: {type: MD5}}}\n"
+    with shop([ITEM.replace("code INT", "code VARCHAR(40)"), ITEMS]) as it:
+        it.copy()
+        it.proxy.write_files(f"{it.old}rules:\n{mask}")
+        it.proxy.reload()
+
+        for verb in ["switch", "revert"]:
+            it.move(verb)
+            assert len(it.client().value("SELECT code FROM item WHERE owner = 0")) == 32
+        assert "directly" in it.client().error("SELECT code FROM shop_0.diwan_move_new_item")
+
+
+def changed_addresses_never_misplace_or_park_rows(shop):
+    with shop([ITEM, ITEMS]) as it:
+        it.copy()
+        planned = it.new
+        it.new = planned.replace("/shop_1", "/shop")
+        it.write_login(PASSWORD)
+        assert "clients use" in str(it.move("start", code=1)["problems"])
+
+        it.new = planned.replace("/shop_0", "/swap").replace("/shop_1", "/shop_0").replace("/swap", "/shop_1")
+        it.write_login(PASSWORD)
+        assert "other data sources" in it.move("switch", code=1)
+        it.move("start")
+        it.move("switch", code=1)
+
+        it.copy()
+        it.move("switch")
+        assert [it.client()(f"SELECT code FROM item WHERE owner = {owner}") for owner in [0, 1]] == [[(10,)], [(11,)]]
+
+
+def the_old_side_can_get_another_account(shop):
+    with shop([ITEM, ITEMS]) as it:
+        it.copy()
+        it.move("switch")
+        grants = ["GRANT ALL ON shop.* TO other", "GRANT REPLICATION CLIENT, REPLICATION SLAVE ON *.* TO other"]
+        it.direct()(f"CREATE USER other IDENTIFIED BY '{PASSWORD}'", *grants, "REVOKE ALL ON shop.* FROM app")
+        it.move("revert", code=1)
+
+        it.new = it.old.replace("username: app", "username: other")
+        it.write_login(PASSWORD)
+        it.move("start")
+        it.move("revert")
+        assert it.client().value("SELECT COUNT(*) FROM item") == 4
+
+
+def plan_warns_of_a_key_that_ignores_case(shop):
+    for collation, expected in [("utf8mb4_general_ci", 1), ("utf8mb4_bin", 0)]:
+        with shop([f"CREATE TABLE item (owner VARCHAR(9) COLLATE {collation} PRIMARY KEY)"], SHARDED) as it:
+            assert str(it.move("plan")["warnings"]).count("unique only within each shard") == expected
+
+
 CASES = [
     plan_refuses_what_cannot_be_moved,
     plan_lists_the_statements_that_get_worse,
     commands_need_a_password_and_values_stay_private,
     a_duplicate_across_shards_blocks_the_way_back,
     rows_are_split_by_month,
-    a_decimal_in_json_is_never_changed,
+    the_numbers_in_json_keep_their_digits,
     changes_without_full_rows_stop_the_move,
     only_a_crash_of_the_source_needs_a_new_copy,
     a_restart_undoes_a_switch_and_keeps_a_committed_one,
     rules_cannot_change_during_a_move,
+    a_mask_outlasts_a_switch_and_a_revert,
+    changed_addresses_never_misplace_or_park_rows,
+    the_old_side_can_get_another_account,
+    plan_warns_of_a_key_that_ignores_case,
 ]
 
 

@@ -104,11 +104,6 @@ impl Rules {
         tables.is_some_and(|(first, second)| first.is_sharded_like(second))
     }
 
-    /// Returns whether both rules encrypt the same columns with the same keys.
-    pub fn encrypts_like(&self, other: &Self) -> bool {
-        self.protection.reads_same_columns(&other.protection)
-    }
-
     /// Returns the router of a table that is split, or `None` for any other table. `schema` has its
     /// columns under its logical name, in the data source with an empty name.
     pub fn row_router(&self, name: &str, schema: &Schema) -> Option<RowRouter> {

@@ -20,6 +20,9 @@ const DATABASE_KEYS: [&str; 5] = [
     "rules",
 ];
 
+const PLACEMENT_TAGS: [&str; 4] = ["SHARDING", "BROADCAST", "SINGLE", "READWRITE_SPLITTING"];
+const COLUMN_TAGS: [&str; 2] = ["ENCRYPT", "MASK"];
+
 /// A configuration file, without its comments and formatting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConfigFile {
@@ -89,15 +92,8 @@ fn rule_tag(rule: &Node) -> String {
 /// Returns whether an item of `rules` concerns tables. Before 5.3, that list also held the global
 /// settings.
 fn is_table_rule(rule: &Node) -> bool {
-    let tags = [
-        "SHARDING",
-        "BROADCAST",
-        "SINGLE",
-        "READWRITE_SPLITTING",
-        "ENCRYPT",
-        "MASK",
-    ];
-    tags.contains(&&*rule_tag(rule))
+    let tag = rule_tag(rule);
+    PLACEMENT_TAGS.contains(&&*tag) || COLUMN_TAGS.contains(&&*tag)
 }
 
 fn has_table_rules(root: &Node) -> bool {
@@ -171,9 +167,48 @@ fn take_definition(root: &mut Node) -> Vec<Entry> {
     definition
 }
 
-/// Returns the data sources and the rules of a logical database, as YAML.
+/// Returns the rules of a logical database that have one of these tags.
+fn rules_with_tags(files: &[ConfigFile], database: &str, tags: &[&str]) -> Node {
+    let root = export_database(files, database);
+    let rules = root.get("rules").map(Node::items).unwrap_or_default();
+    let has_tag = |rule: &&Node| tags.contains(&&*rule_tag(rule));
+    Node {
+        line: 1,
+        value: Value::List(rules.iter().filter(has_tag).cloned().collect()),
+    }
+}
+
+/// Returns those rules as YAML.
+pub(crate) fn rules_text(files: &[ConfigFile], database: &str, tags: &[&str]) -> String {
+    write_yaml(&rules_with_tags(files, database, tags))
+}
+
+/// Appends rules to the entries of a file.
+fn add_rules(entries: &mut Vec<Entry>, rules: Node) {
+    match entries
+        .iter_mut()
+        .find(|entry| entry.key == "rules")
+        .map(|entry| &mut entry.node.value)
+    {
+        Some(Value::List(existing)) => existing.extend_from_slice(rules.items()),
+        _ if rules.items().is_empty() => {}
+        _ => entries.push(Entry {
+            key: "rules".into(),
+            line: 1,
+            node: rules,
+        }),
+    }
+}
+
+/// Returns what a move replaces, as YAML: the data sources of a logical database, and the rules that
+/// place its tables. The rules for its columns belong to neither side.
 pub(crate) fn database_definition(files: &[ConfigFile], database: &str) -> String {
-    let entries = take_definition(&mut export_database(files, database));
+    let mut entries = take_definition(&mut export_database(files, database));
+    entries.retain(|entry| entry.key != "rules");
+    add_rules(
+        &mut entries,
+        rules_with_tags(files, database, &PLACEMENT_TAGS),
+    );
     write_yaml(&Node {
         line: 1,
         value: Value::Map(entries),
@@ -189,6 +224,10 @@ pub(crate) fn replace_definition(
     let invalid = |cause: &str| Rejection::unsupported(format!("{database}: {cause}"), "");
     let new_root = parse(definition, true).map_err(|error| invalid(&error.problem))?;
     let mut new_entries = map_entries(Some(&new_root)).to_vec();
+    add_rules(
+        &mut new_entries,
+        rules_with_tags(files, database, &COLUMN_TAGS),
+    );
 
     // Without a name, the database would be named after its new first data source.
     let current = export_database(files, database);
@@ -217,15 +256,12 @@ pub(crate) fn replace_definition(
         if let Value::Map(entries) = &mut root.value
             && has_sources
         {
-            for mut entry in new_entries.drain(..) {
-                // The file keeps its global settings among the rules.
-                let global = entries
-                    .extract_if(.., |other| other.key == entry.key)
-                    .next();
-                if let (Some(global), Value::List(rules)) = (global, &mut entry.node.value) {
-                    rules.extend_from_slice(global.node.items());
+            // The file keeps its global settings among the rules.
+            for entry in new_entries.drain(..) {
+                match &*entry.key {
+                    "rules" => add_rules(entries, entry.node),
+                    _ => entries.push(entry),
                 }
-                entries.push(entry);
             }
         }
         file.text = write_yaml(&root);
@@ -241,20 +277,9 @@ pub(crate) fn routing_rules(settings: &Settings, database: &str) -> String {
         return String::new();
     };
 
-    let root = export_database(&settings.files, database);
-    let mut rules = root
-        .get("rules")
-        .map(Node::items)
-        .unwrap_or_default()
-        .to_vec();
-    rules.retain(|rule| {
-        is_table_rule(rule) && !["READWRITE_SPLITTING", "MASK"].contains(&&*rule_tag(rule))
-    });
-    let rules = Node {
-        line: 1,
-        value: Value::List(rules),
-    };
-    format!("{:?} {}", config.rules.sources(), write_yaml(&rules))
+    let tags = ["SHARDING", "BROADCAST", "SINGLE", "ENCRYPT"];
+    let rules = rules_text(&settings.files, database, &tags);
+    format!("{:?} {rules}", config.rules.sources())
 }
 
 #[cfg(test)]

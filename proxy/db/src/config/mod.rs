@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub(crate) use file::{
     ConfigFile, content_fingerprint, database_definition, edit_database, export_database,
-    omits_changes, replace_definition, routing_rules,
+    omits_changes, replace_definition, routing_rules, rules_text,
 };
 pub use groups::{Group, InTransaction, LoadBalancer};
 pub use reader::load_settings;

@@ -47,7 +47,7 @@ pub enum ChangeError {
     )]
     Moving(String),
     /// Another proxy was faster.
-    #[error("another proxy is changing the configuration; try again")]
+    #[error("another proxy is changing the configuration, or a move is switching; try again")]
     Concurrent,
     /// The proxy has nowhere to store a change.
     #[error(

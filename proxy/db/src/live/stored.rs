@@ -84,7 +84,7 @@ impl StoredConfig {
                 Some(edited) if edited != file => {
                     tracing::warn!(
                         file = file.name,
-                        "the changed file replaces the one that DistSQL has edited"
+                        "the changed file replaces the one that DistSQL or a move has edited"
                     );
                     merged.push(file.clone());
                 }

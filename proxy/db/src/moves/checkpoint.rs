@@ -45,6 +45,8 @@ impl Cursor {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     pub(super) run: u64,
+    /// The shard that stores this copy of the checkpoint. An edit of the URLs can exchange shards.
+    pub(super) shard: String,
     /// A number that increases whenever the progress is set back. The checkpoints of different
     /// attempts have no order.
     pub(super) attempt: u64,
@@ -73,13 +75,17 @@ impl Checkpoint {
         run: u64,
     ) -> Result<Self, MoveError> {
         let mut stored = Vec::new();
-        for target in targets.values_mut() {
+        let mut are_in_place = true;
+        for (shard, target) in targets.iter_mut() {
             let text = target.load_checkpoint().await?.unwrap_or_default();
-            stored.push(serde_json::from_str::<Self>(&text).unwrap_or_default());
+            let checkpoint: Self = serde_json::from_str(&text).unwrap_or_default();
+            are_in_place &= checkpoint.shard == *shard;
+            stored.push(checkpoint);
         }
 
         let attempt = stored.iter().map(|other| other.attempt).max().unwrap_or(0);
-        let is_comparable = |other: &Self| (other.run, other.attempt) == (run, attempt);
+        let is_comparable =
+            |other: &Self| are_in_place && (other.run, other.attempt) == (run, attempt);
         let oldest = stored.iter().min_by_key(|other| other.number);
         let Some(mut oldest) = oldest.filter(|_| stored.iter().all(is_comparable)).cloned() else {
             return Ok(Self {
@@ -103,11 +109,11 @@ impl Checkpoint {
         targets: &mut Connections<impl Shard>,
     ) -> Result<(), MoveError> {
         self.number += 1;
-        let text = serde_json::to_string(self).unwrap_or_default();
-
         let mut operations = Vec::new();
-        for target in targets.values_mut() {
-            operations.push(target.store_checkpoint(&text));
+        for (shard, target) in targets {
+            self.shard.clone_from(shard);
+            let text = serde_json::to_string(self).unwrap_or_default();
+            operations.push(async move { target.store_checkpoint(&text).await });
         }
         run_all(operations).await.map(drop)
     }

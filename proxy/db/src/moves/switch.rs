@@ -40,7 +40,7 @@ impl<S: Shard> Mover<S> {
             "the copy has not been verified: run `diwan db move verify`".to_owned()
         } else if progress.differences > 0 {
             format!(
-                "{} rows differed in the last verification: find the cause, and run `diwan db move \
+                "rows ({}) differed in the last verification: find the cause, and run `diwan db move \
                  verify` again",
                 progress.differences
             )

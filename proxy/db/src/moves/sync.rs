@@ -21,7 +21,7 @@ const DEFERRED_KEYS_MAX: usize = 100_000;
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Time after which the mover queues for the lock of a row that is never free.
 const STARVATION: Duration = Duration::from_millis(500);
-/// Time after which an obstacle is reported. Before that, a later change usually removes it.
+/// Time after which a duplicate is reported. Before that, a later change usually removes it.
 const LASTING: Duration = Duration::from_secs(2);
 
 /// The reason why a row has no current copy.
@@ -49,9 +49,7 @@ impl Obstacle {
             Self::Duplicate(_) => {
                 "conflict with other rows in a unique key of their copy; change or delete them"
             }
-            Self::Inexact => {
-                "cannot be copied exactly; if they have JSON with a DECIMAL, store it as text first"
-            }
+            Self::Inexact => "have a value that its text does not restore; replace it",
         }
     }
 }
@@ -138,8 +136,10 @@ impl DeferredKeys {
         let mut counts = BTreeMap::<_, usize>::new();
         let mut examples = Vec::new();
         for (key, deferral) in &self.0 {
-            if deferral.obstacle == Obstacle::Locked || deferral.since.elapsed() < LASTING {
-                continue;
+            match deferral.obstacle {
+                Obstacle::Locked => continue,
+                Obstacle::Duplicate(_) if deferral.since.elapsed() < LASTING => continue,
+                _ => {}
             }
 
             let summary = deferral.obstacle.summary();
@@ -156,7 +156,7 @@ impl DeferredKeys {
         }
 
         let describe = |((table, summary), count): ((usize, &str), usize)| {
-            format!("{count} rows of {} {summary}", tables[table].name)
+            format!("{}: rows ({count}) {summary}", tables[table].name)
         };
         (counts.into_iter().map(describe).collect(), examples)
     }

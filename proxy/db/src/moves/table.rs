@@ -38,7 +38,9 @@ pub(crate) enum ValueKind {
     Binary {
         length: usize,
     },
-    /// A value that the server parses from its text, such as JSON, TIME or UUID.
+    /// MySQL's binary JSON. That of MariaDB is a string.
+    Json,
+    /// A value that the server parses from its text, such as a TIME or a UUID.
     Parsed,
 }
 

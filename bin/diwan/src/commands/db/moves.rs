@@ -156,7 +156,7 @@ pub(super) fn run_move_command(arguments: &Move) -> Result<ExitCode, Error> {
             let request = MoveRequest {
                 deadline_ms: switch.deadline,
                 kills_sessions: switch.kill,
-                ..load_logins(&switch.new.path)?
+                ..load_request(&switch.new.path)?
             };
             let (verb, side) = match arguments.action {
                 MoveAction::Switch(_) => ("switch", "new"),
@@ -266,8 +266,8 @@ fn format_status(status: &MoveStatus) -> String {
         ("old", "new")
     };
     let mut text = format!(
-        "{}: clients use the {in_use} tables, and {} tables are copied to the {copy} ones\n",
-        status.database, status.tables
+        "{}: clients use the {in_use} tables, which are copied to the {copy} ones\n",
+        status.database
     );
     let mut add_line = |name: &str, value: &str| text += &format!("{name}: {value}\n");
 
@@ -281,17 +281,18 @@ fn format_status(status: &MoveStatus) -> String {
     }
     if let Some(lag_ms) = status.lag_ms {
         let (lag, rows) = (format_duration(lag_ms), status.pending_rows);
-        add_line("lag", &format!("{lag}, and {rows} deferred rows"));
+        add_line("lag", &format!("{lag}; deferred rows: {rows}"));
     }
     if let Some(cause) = &status.yields_to {
         add_line("waiting for", cause);
     }
 
     match (status.verified_ms.map(format_time), status.differences) {
+        (Some(time), 0) if !status.problems.is_empty() => add_line("verified", &time),
         (Some(time), 0) => add_line("verified", &format!("{time}, all rows were equal")),
         (Some(time), count) => add_line(
             "verified",
-            &format!("{time}, {count} rows differed and were copied again; verify again"),
+            &format!("{time}; rows that differed and were copied again: {count}. Verify again"),
         ),
         (None, _) if status.phase == MovePhase::Following => add_line("verified", "not yet"),
         (None, _) => {}

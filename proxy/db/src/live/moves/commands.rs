@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::complete_status;
 use super::supervisor::{Action, Order};
 use super::term::no_move;
-use crate::config::{ConfigFile, database_definition, read_files, routing_rules};
+use crate::config::{ConfigFile, database_definition, read_files, routing_rules, rules_text};
 use crate::live::members::Member;
 use crate::live::shared_config::read_version;
 use crate::live::stored::StoredConfig;
@@ -17,7 +17,7 @@ use crate::live::{AppliedConfig, ChangeError, LiveConfig};
 use crate::moves::mysql::{STATE_TABLE, quote};
 use crate::moves::plan::Survey;
 use crate::moves::{MoveError, MoveRecord, Side};
-use crate::{Settings, Severity, SharedLogs, StartError};
+use crate::{DataSource, Settings, Severity, SharedLogs, StartError};
 
 const DEFAULT_ROWS_PER_SECOND: u64 = 20_000;
 const DEADLINE_MS: std::ops::RangeInclusive<u64> = 100..=600_000;
@@ -82,18 +82,62 @@ fn draft_record(stored: &StoredConfig, new: &Settings) -> Result<MoveRecord, Mov
         });
     };
 
-    let mut on_new_side = stored.clone();
-    if record.active == Side::Old {
-        on_new_side.exchange_definition(&mut record.clone())?;
-        record.inactive_definition = database_definition(&new.files, &record.database);
-    }
-    let name = &record.database;
-    if routing_rules(&on_new_side.settings()?, name) != routing_rules(new, name) {
+    // Both sides can have the same rules, on different servers.
+    let name = record.database.clone();
+    let mut switched = stored.clone();
+    switched.exchange_definition(&mut record.clone())?;
+    let [active, inactive] = [stored.settings()?, switched.settings()?];
+    let has_rules_of = |side: &Settings| routing_rules(side, &name) == routing_rules(new, &name);
+    let is_in_use =
+        |source: &DataSource| sources_of(&active, &name).any(|used| used.has_location_of(source));
+
+    if has_rules_of(&inactive) && !(has_rules_of(&active) && sources_of(new, &name).all(is_in_use))
+    {
+        record.inactive_definition = database_definition(&new.files, &name);
+    } else if !has_rules_of(&active) {
         return refuse(format!(
-            "a move of {name} to other rules is in progress: end it with `diwan db move finish`"
+            "a move of {name} with other rules is in progress: end it with `diwan db move finish`"
         ));
     }
     Ok(record)
+}
+
+fn sources_of<'s>(settings: &'s Settings, database: &str) -> impl Iterator<Item = &'s DataSource> {
+    let databases = settings
+        .databases
+        .iter()
+        .filter(move |other| other.name == database);
+    databases
+        .flat_map(|database| &database.sources)
+        .map(|(_, index)| &settings.sources[*index])
+}
+
+/// Reports the parts of the new configuration that a move does not apply, and the other logical
+/// databases that it affects.
+fn compare_settings(current: &Settings, new: &Settings, plan: &mut MovePlan) {
+    let name = &plan.database;
+    let differs =
+        |tag| rules_text(&current.files, name, &[tag]) != rules_text(&new.files, name, &[tag]);
+    if differs("ENCRYPT") {
+        let text = "the !ENCRYPT rule differs: change it before or after the move";
+        plan.problems.push(text.into());
+    }
+    if differs("MASK") || current.users != new.users || current.transactions != new.transactions {
+        let text =
+            "the move keeps the current users, masks and transaction type; a reload changes them";
+        plan.warnings.push(text.into());
+    }
+
+    let is_moved =
+        |source: &DataSource| sources_of(current, name).any(|moved| moved.has_location_of(source));
+    for other in current.databases.iter().filter(|other| other.name != *name) {
+        if sources_of(current, &other.name).any(is_moved) {
+            let other = &other.name;
+            plan.warnings.push(format!(
+                "{other} has the same data source, and will lose the moved tables"
+            ));
+        }
+    }
 }
 
 /// Returns the status in the latest report of the mover's proxy.
@@ -155,12 +199,7 @@ impl LiveConfig {
         survey.forecast(&cluster.statistics.snapshot(usize::MAX).shapes);
 
         let (mut plan, tables) = (survey.plan, survey.tables);
-        let current = &cluster.settings;
-        if current.users != new.users || current.transactions != new.transactions {
-            let text =
-                "the move keeps the current users and transaction type; a reload changes them";
-            plan.warnings.push(text.into());
-        }
+        compare_settings(&cluster.settings, &new, &mut plan);
 
         // A checkpoint refers to the tables by their indexes.
         if request.copies_again || record.tables != tables {
@@ -223,6 +262,18 @@ impl LiveConfig {
     ) -> Result<MoveSwitched, MoveError> {
         if !DEADLINE_MS.contains(&request.deadline_ms) {
             return refuse("the deadline must be between 100 ms and 10 minutes");
+        }
+
+        let record = self.cluster().settings.moving.clone().ok_or_else(no_move)?;
+        if (record.active, to) == (Side::Old, Side::New) {
+            let definition =
+                database_definition(&read_new_settings(request)?.files, &record.database);
+            if definition != record.inactive_definition {
+                return refuse(
+                    "the move has other data sources or rules than these files: run `diwan db \
+                     move start` with them first",
+                );
+            }
         }
 
         let action = Action::Switch {

@@ -176,8 +176,8 @@ impl Supervisor {
         }
         self.publish_status(live, MoveStatus::default());
         if let Some(Action::Finish { active }) = self.order.as_ref().map(|order| order.action) {
-            finish(&term, active).await?;
-            self.reply(Ok(Duration::ZERO));
+            let outcome = finish(&term, active).await;
+            self.reply(outcome.map(|()| Duration::ZERO));
             return Ok(());
         }
 

@@ -49,6 +49,11 @@ impl StoredColumn {
         self.extra.contains("auto_increment")
     }
 
+    /// Returns whether equal values have the same bytes.
+    pub(in crate::moves) fn is_exact(&self) -> bool {
+        self.collation.is_empty() || self.collation.ends_with("_bin")
+    }
+
     /// Returns whether both columns store the same values in the same way.
     fn matches(&self, other: &Self) -> bool {
         // MySQL 8 omits the display width of an integer, and calls utf8 by its full name.

@@ -2,6 +2,7 @@
 
 mod binlog;
 mod catalog;
+mod json;
 mod primary;
 mod replicas;
 mod shard;

@@ -2,6 +2,7 @@
 
 use diwan_wire_mysql::read_text_row;
 
+use super::json::inexact_numbers;
 use crate::moves::shard::{Physical, ReadMode, Scan};
 use crate::moves::table::{Column, ValueKind};
 
@@ -56,6 +57,21 @@ fn push_string(sql: &mut Vec<u8>, introducer: &str, value: &[u8]) {
     sql.push(b'\'');
 }
 
+fn push_json(sql: &mut Vec<u8>, json: &[u8]) {
+    let numbers = inexact_numbers(json);
+    if numbers.is_empty() {
+        return push_string(sql, "", json);
+    }
+
+    push_string(sql, "JSON_REPLACE(", json);
+    for (path, literal) in numbers {
+        push_string(sql, ",", &path);
+        sql.push(b',');
+        sql.extend_from_slice(literal.as_bytes());
+    }
+    sql.push(b')');
+}
+
 /// Appends a literal that stores a value unchanged.
 fn push_value(sql: &mut Vec<u8>, column: &Column, value: Option<&[u8]>) {
     let Some(value) = value else {
@@ -75,6 +91,7 @@ fn push_value(sql: &mut Vec<u8>, column: &Column, value: Option<&[u8]>) {
             }
         }
         ValueKind::Text { .. } | ValueKind::Binary { .. } => push_string(sql, "_binary", value),
+        ValueKind::Json => push_json(sql, value),
         _ => push_string(sql, "", value),
     }
 }

@@ -66,7 +66,8 @@ impl StoredColumn {
             }
             "binary" => ValueKind::Binary { length },
             name if BINARY_TYPES.contains(&name) => ValueKind::Binary { length: 0 },
-            "time" | "json" | "uuid" | "inet4" | "inet6" => ValueKind::Parsed,
+            "json" => ValueKind::Json,
+            "time" | "uuid" | "inet4" | "inet6" => ValueKind::Parsed,
             _ => return None,
         })
     }
@@ -76,7 +77,7 @@ impl ValueKind {
     /// Returns whether [`Self::logged_text`] supports this kind.
     pub(in crate::moves) fn can_be_key(&self) -> bool {
         match self {
-            Self::Bits | Self::Float | Self::Double | Self::Parsed => false,
+            Self::Bits | Self::Float | Self::Double | Self::Json | Self::Parsed => false,
             Self::Text { charset } => !["ucs2", "utf16", "utf16le", "utf32"].contains(&&**charset),
             _ => true,
         }

@@ -51,9 +51,6 @@ impl<'a> Survey<'a> {
             },
         };
 
-        if !sides.new.rules.encrypts_like(&sides.old.rules) {
-            survey.refuse("the !ENCRYPT rule differs: change it before or after the move".into());
-        }
         survey.find_tables();
         survey.check_servers().await?;
         survey.check_tables().await?;

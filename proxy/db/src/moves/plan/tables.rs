@@ -3,7 +3,7 @@
 use diwan_wire_admin::db::PlannedTable;
 
 use super::Survey;
-use crate::moves::mysql::{Index, TableInfo, describe_table, quote};
+use crate::moves::mysql::{Index, StoredColumn, TableInfo, describe_table, quote};
 use crate::moves::table::ValueKind;
 use crate::moves::{MoveError, MovedTable, Node, Side};
 
@@ -20,7 +20,9 @@ impl Survey<'_> {
 
             self.check_keys(&moved.name, &original);
             let recorded = self.record.map_or(&[][..], |record| &record.tables);
-            if !recorded.contains(&moved) {
+            if recorded.contains(&moved) {
+                self.check_sides_are_apart(&moved);
+            } else {
                 self.check_leftovers(&moved);
                 self.check_targets(&moved, &original).await?;
             }
@@ -121,7 +123,13 @@ impl Survey<'_> {
 
         let stays_unique = |index: &Index| {
             let has = |column: &String| index.columns.contains(column);
-            layout.shard_keys.iter().all(has) || generated_key.as_ref().is_some_and(has)
+            // Strings that differ only in case are equal, but select different shards.
+            let is_exact = |key: &String| table.column(key).is_some_and(StoredColumn::is_exact);
+            layout
+                .shard_keys
+                .iter()
+                .all(|key| has(key) && is_exact(key))
+                || generated_key.as_ref().is_some_and(has)
         };
         for (index_name, index) in &table.indexes {
             if index.is_unique && !stays_unique(index) {
@@ -129,6 +137,18 @@ impl Survey<'_> {
                     "{name}: the key {index_name} ({}) will be unique only within each shard",
                     index.columns.join(", ")
                 ));
+            }
+        }
+    }
+
+    /// Refuses a changed address that leads to the tables in use, which the mover would park.
+    fn check_sides_are_apart(&mut self, moved: &MovedTable) {
+        let side = self.inactive();
+        for node in moved.nodes[side].iter().filter(|node| !node.is_shared) {
+            let shard = self.counterpart(side, &node.shard);
+            if shard.is_some_and(|shard| self.moved_table(shard, &node.table).is_some()) {
+                let (side, shard) = (side.name(), &node.shard);
+                self.refuse(format!("the {side} {shard} is a database that clients use"));
             }
         }
     }
