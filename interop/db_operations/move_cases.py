@@ -10,7 +10,7 @@ from random import Random
 from testkit import eventually, eventually_equal, http_request
 
 from .deployment import Proxy
-from .servers import MYSQL_PROGRAMS, PASSWORD, Client, Database, create_empty
+from .servers import GRANTS, MYSQL_PROGRAMS, PASSWORD, Client, Database, create_empty
 
 ITEM = "CREATE TABLE item (id INT AUTO_INCREMENT PRIMARY KEY, owner INT, code INT UNIQUE, note JSON)"
 ITEMS = "INSERT INTO item (owner, code) VALUES (0, 10), (1, 11), (2, 12), (3, 13)"
@@ -20,6 +20,7 @@ SEQUENCE = "keyGenerateStrategy: {column: id, keyGeneratorName: numbers}"
 BY_MONTH = """{type: INTERVAL, props: {datetime-pattern: "yyyy-MM-dd HH:mm:ss", datetime-lower: "2026-01-01 00:00:00",
       datetime-upper: "2026-02-28 00:00:00", sharding-suffix-pattern: yyyyMM, datetime-interval-unit: MONTHS}}"""
 MONTHLY = 'actualDataNodes: "ds_0.item_20260${1..2}", tableStrategy: {standard: {shardingColumn: day, shardingAlgorithmName: by_month}}'
+MOODS = "CREATE TABLE item (owner INT PRIMARY KEY, mood ENUM('ok', '👍') CHARACTER SET utf8mb4)"
 TRIGGER = "CREATE TRIGGER audit BEFORE INSERT ON item FOR EACH ROW DO 1"
 CHILD = "CREATE TABLE part (id INT PRIMARY KEY, item INT, FOREIGN KEY (item) REFERENCES item (id) {})"
 
@@ -41,7 +42,10 @@ REFUSALS = [
     # Only MySQL hides a trigger from an account that lacks the privilege.
     ([ITEM, TRIGGER, "REVOKE TRIGGER ON shop.* FROM app"], SHARDED, "grant TRIGGER" if MYSQL_PROGRAMS else "trigger audit"),
     ([ITEM, "SET GLOBAL binlog_format = MIXED"], SHARDED, "binlog_format is MIXED"),
+    ([MOODS], SHARDED, "create its new tables yourself"),
 ]
+if MYSQL_PROGRAMS:
+    REFUSALS.append(([ITEM, "REVOKE XA_RECOVER_ADMIN ON *.* FROM app"], SHARDED, "grant XA_RECOVER_ADMIN"))
 
 
 class Shop:
@@ -53,7 +57,7 @@ class Shop:
         root = server.root()
         for name in ["shop", "shop_0", "shop_1"]:
             root(f"DROP DATABASE IF EXISTS {name}", f"CREATE DATABASE {name}", f"GRANT ALL ON {name}.* TO app")
-        root("GRANT REPLICATION CLIENT, REPLICATION SLAVE ON *.* TO app", "SET GLOBAL binlog_format = ROW")
+        root(f"GRANT {GRANTS}, REPLICATION CLIENT, REPLICATION SLAVE ON *.* TO app", "SET GLOBAL binlog_format = ROW")
         self.direct()(*statements)
 
         def source(name, database):
@@ -295,6 +299,30 @@ def plan_warns_of_a_key_that_ignores_case(shop):
             assert str(it.move("plan")["warnings"]).count("unique only within each shard") == expected
 
 
+def the_members_of_an_existing_target_are_compared(shop):
+    for member, code in [("👍", 0), ("👎", 1)]:
+        targets = [MOODS.replace("item", f"shop_{shard}.item").replace("👍", member) for shard in [0, 1]]
+        with shop([MOODS, "INSERT INTO item VALUES (1, '👍')", *targets], SHARDED) as it:
+            it.move("start")
+            it.wait_for("'following'")
+            it.move("verify", code=code)
+
+
+def a_rule_can_spell_a_table_in_another_case(shop):
+    with shop([ITEM.replace("item", "Item"), ITEMS.replace("item", "Item")]) as it:
+        it.copy()
+        it.move("switch")
+        it.move("revert")
+        assert it.client().value("SELECT COUNT(*) FROM Item") == 4
+
+
+def a_sequence_fills_an_invisible_key(shop):
+    with shop(["CREATE TABLE item (id BIGINT INVISIBLE AUTO_INCREMENT PRIMARY KEY, owner INT)", "INSERT INTO item VALUES (1)"]) as it:
+        it.copy()
+        it.move("switch")
+        assert it.client()("INSERT INTO item VALUES (2)", "SELECT id, owner FROM item ORDER BY id") == [(1, 1), (2, 2)]
+
+
 CASES = [
     plan_refuses_what_cannot_be_moved,
     plan_lists_the_statements_that_get_worse,
@@ -310,6 +338,9 @@ CASES = [
     changed_addresses_never_misplace_or_park_rows,
     the_old_side_can_get_another_account,
     plan_warns_of_a_key_that_ignores_case,
+    the_members_of_an_existing_target_are_compared,
+    a_rule_can_spell_a_table_in_another_case,
+    a_sequence_fills_an_invisible_key,
 ]
 
 
@@ -326,8 +357,7 @@ def main():
         server.copy_from(directory / "empty")
 
         with server.start():
-            grants = "PROCESS, XA_RECOVER_ADMIN" if MYSQL_PROGRAMS else "PROCESS"
-            server.root()("SET GLOBAL read_only = OFF", f"CREATE USER app IDENTIFIED BY '{PASSWORD}'", f"GRANT {grants} ON *.* TO app")
+            server.root()("SET GLOBAL read_only = OFF", f"CREATE USER app IDENTIFIED BY '{PASSWORD}'")
             for case in (case for case in CASES if arguments.only in case.__name__):
                 case(lambda *definition: Shop(arguments.diwan, directory, server, *definition))
                 print(f"ok {case.__name__}", flush=True)

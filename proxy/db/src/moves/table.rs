@@ -66,6 +66,9 @@ pub(crate) struct Table {
     pub(crate) name: String,
     /// The stored columns, starting with those of the key.
     pub(crate) columns: Vec<Column>,
+    /// The columns whose text follows the stored values in a row. Their definitions do not prove
+    /// that equal numbers mean equal members.
+    pub(crate) compared_columns: Vec<String>,
     pub(crate) primary_key_columns: usize,
     pub(crate) key_columns: usize,
     /// Whether the table has an AUTO_INCREMENT column.

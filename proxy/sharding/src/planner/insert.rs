@@ -284,7 +284,13 @@ impl InsertTarget<'_, '_> {
             .columns
             .iter()
             .filter(|column| !column.is_invisible);
+        // A generated key that no row can provide is appended to each row.
+        let key = self.table.key.as_ref();
+        let invisible_key = key
+            .and_then(|key| self.column(&key.column))
+            .filter(|column| column.is_invisible);
         let names: Vec<String> = visible
+            .chain(invisible_key)
             .map(|column| quote_identifier(&column.name))
             .collect();
         let list = format!(" ({})", names.join(", "));

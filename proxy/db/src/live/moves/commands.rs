@@ -196,7 +196,8 @@ impl LiveConfig {
         let sides = stored.sides(&record)?;
         let mut survey = Survey::run(&record.database, &sides, stored.moving.as_ref()).await?;
         let cluster = self.cluster();
-        survey.forecast(&cluster.statistics.snapshot(usize::MAX).shapes);
+        let statements = cluster.statistics.snapshot(usize::MAX);
+        survey.forecast(&statements.shapes).await;
 
         let (mut plan, tables) = (survey.plan, survey.tables);
         compare_settings(&cluster.settings, &new, &mut plan);

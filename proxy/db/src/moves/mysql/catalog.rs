@@ -49,6 +49,12 @@ impl StoredColumn {
         self.extra.contains("auto_increment")
     }
 
+    /// Returns whether the type may be an ENUM or SET with characters that a definition cannot show,
+    /// such as emoji.
+    pub(in crate::moves) fn may_hide_members(&self) -> bool {
+        self.sql_type.contains('?')
+    }
+
     /// Returns whether equal values have the same bytes.
     pub(in crate::moves) fn is_exact(&self) -> bool {
         self.collation.is_empty() || self.collation.ends_with("_bin")

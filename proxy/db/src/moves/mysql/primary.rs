@@ -27,7 +27,8 @@ const SESSION_SETTINGS: &str = "SET SESSION time_zone = '+00:00', character_set_
     net_write_timeout = 10";
 const ISOLATION: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
 /// Settings that only some servers have.
-const OPTIONAL_SETTINGS: [&str; 5] = [
+const OPTIONAL_SETTINGS: [&str; 6] = [
+    "SET SESSION restrict_fk_on_non_standard_key = OFF",
     "SET SESSION information_schema_stats_expiry = 0",
     "SET SESSION max_execution_time = 0",
     "SET SESSION max_statement_time = 0",
@@ -48,6 +49,8 @@ struct ShardConfig {
 pub(crate) struct SideConfig {
     pub(crate) side: Side,
     pub(crate) rules: Rules,
+    /// The proxy's settings while this side is active.
+    pub(crate) settings: Settings,
     shards: BTreeMap<String, ShardConfig>,
 }
 
@@ -80,6 +83,7 @@ impl SideConfig {
         Some(Self {
             side,
             rules: database.rules.clone(),
+            settings: settings.clone(),
             shards,
         })
     }

@@ -132,7 +132,9 @@ fn values_of(row: &[u8]) -> Vec<Option<&[u8]>> {
 
 impl Physical<'_> {
     fn select(&self) -> Vec<u8> {
-        let columns: Vec<String> = self.table.columns.iter().map(select_expression).collect();
+        let mut columns: Vec<String> = self.table.columns.iter().map(select_expression).collect();
+        // These values are only compared.
+        columns.extend(self.table.compared_columns.iter().map(|name| quote(name)));
         let (columns, name) = (columns.join(", "), quote(&self.name));
         format!("SELECT {columns} FROM {name} FORCE INDEX (PRIMARY)").into_bytes()
     }

@@ -61,6 +61,12 @@ pub(in crate::moves) fn describe_table(
     Ok(Table {
         name: moved.name.clone(),
         columns,
+        compared_columns: info
+            .columns
+            .iter()
+            .filter(|column| column.may_hide_members())
+            .map(|column| column.name.clone())
+            .collect(),
         primary_key_columns: primary_key.columns.len(),
         key_columns,
         has_key_counter: info.columns.iter().any(|column| column.is_auto_increment()),

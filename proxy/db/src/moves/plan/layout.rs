@@ -122,7 +122,10 @@ impl Survey<'_> {
         // The places of the recorded tables are known, and depend on no parked name.
         let recorded = self.record.map_or(&[][..], |record| &record.tables);
         for (name, shards) in self.logical_tables() {
-            if let Some(table) = recorded.iter().find(|table| table.name == name) {
+            if let Some(table) = recorded
+                .iter()
+                .find(|table| table.name.eq_ignore_ascii_case(&name))
+            {
                 self.tables.push(table.clone());
                 continue;
             }

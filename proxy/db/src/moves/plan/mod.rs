@@ -12,6 +12,7 @@ use diwan_wire_admin::db::{MovePlan, StatementShape};
 
 use super::mysql::{SideConfig, TableInfo};
 use super::{BySide, MoveError, MoveRecord, MovedTable, Node, Side};
+use crate::survey_servers;
 use servers::Server;
 
 /// The state of both sides, and the findings so far.
@@ -67,9 +68,13 @@ impl<'a> Survey<'a> {
         Ok(survey)
     }
 
-    /// Adds the recorded statements that the other side's rules would make slower or reject.
-    pub(crate) fn forecast(&mut self, shapes: &[StatementShape]) {
+    /// Adds the warnings that a proxy would have after a switch, and the recorded statements that it
+    /// would make slower or reject.
+    pub(crate) async fn forecast(&mut self, shapes: &[StatementShape]) {
         self.plan.statements = statements::forecast(self, shapes);
+        for finding in survey_servers(&self.sides[self.inactive()].settings).await {
+            self.warn(format!("after the switch, {finding}"));
+        }
     }
 
     fn refuse(&mut self, problem: String) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Survey;
 use super::relations::Relations;
+use crate::TransactionKind;
 use crate::moves::mysql::{Catalog, LogReader, Primary, SideConfig, locking_clause, text_rows};
 use crate::moves::shard::ReadMode;
 use crate::moves::{MoveError, Side};
@@ -181,6 +182,22 @@ impl Survey<'_> {
                     for problem in server.problems().await? {
                         problems.push(format!("{}: {problem}", server.primary.label));
                     }
+                }
+            }
+        }
+
+        // A single database has never needed this grant, but no shard accepts a two-phase commit
+        // without it.
+        let inactive = self.inactive();
+        let settings = &self.sides[inactive].settings;
+        let primaries = settings.sources.iter().filter(|source| !source.is_replica);
+        if settings.transactions == TransactionKind::Xa && primaries.count() > 1 {
+            for Server { primary, .. } in self.servers[inactive].values_mut() {
+                if let Err(error) = primary.query("XA RECOVER").await
+                    && error.error_number().is_some()
+                {
+                    let (label, user) = (&primary.label, &primary.source.user);
+                    problems.push(format!("{label}: grant XA_RECOVER_ADMIN on *.* to {user}"));
                 }
             }
         }

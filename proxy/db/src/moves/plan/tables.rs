@@ -178,6 +178,17 @@ impl Survey<'_> {
         let side = self.inactive();
         for node in moved.nodes[side].iter().filter(|node| !node.is_shared) {
             let Some(existing) = self.stored_table(side, node) else {
+                if let Some(column) = original
+                    .columns
+                    .iter()
+                    .find(|column| column.may_hide_members())
+                {
+                    self.refuse(format!(
+                        "{}: the server prints some characters in the members of {} as '?', so \
+                         create its new tables yourself",
+                        moved.name, column.name
+                    ));
+                }
                 continue;
             };
             let difference = original.difference(existing);

@@ -183,6 +183,7 @@ pub(super) fn describe_table() -> Table {
     Table {
         name: TABLE.into(),
         columns: COLUMNS.iter().enumerate().map(column).collect(),
+        compared_columns: Vec::new(),
         primary_key_columns: 1,
         key_columns: 2,
         has_key_counter: true,
