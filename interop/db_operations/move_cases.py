@@ -9,7 +9,7 @@ from random import Random
 
 from testkit import eventually, eventually_equal, http_request
 
-from .deployment import Proxy
+from .deployment import Proxy, paused
 from .servers import GRANTS, MYSQL_PROGRAMS, PASSWORD, Client, Database, create_empty
 
 ITEM = "CREATE TABLE item (id INT AUTO_INCREMENT PRIMARY KEY, owner INT, code INT UNIQUE, note JSON)"
@@ -197,11 +197,11 @@ def changes_without_full_rows_stop_the_move(shop):
 def only_a_crash_of_the_source_needs_a_new_copy(shop):
     with shop([ITEM, ITEMS]) as it:
         it.copy()
+        copied = "SELECT code FROM shop_0.diwan_move_new_item WHERE owner = 0"
         for stop, copies in [(it.server.stop, 0), (it.server.kill, 1)]:
             stop()
             it.server.start()
             it.direct()("SET GLOBAL read_only = OFF", "UPDATE item SET code = code + 100")
-            copied = "SELECT code FROM shop_0.diwan_move_new_item WHERE owner = 0"
             eventually_equal("the copy", lambda: it.direct()(copied), [(110 + 100 * copies,)])
             assert it.proxy.log().count("copying all rows of the move again") == copies
 
@@ -323,6 +323,51 @@ def a_sequence_fills_an_invisible_key(shop):
         assert it.client()("INSERT INTO item VALUES (2)", "SELECT id, owner FROM item ORDER BY id") == [(1, 1), (2, 2)]
 
 
+def a_huge_event_does_not_stop_the_move(shop):
+    with shop([ITEM, ITEMS, "SET GLOBAL max_allowed_packet = 64 << 20"]) as it:
+        it.copy()
+        other = it.direct()
+        other("CREATE DATABASE other", "USE other", "CREATE TABLE document (id INT, body LONGBLOB)")
+        other("INSERT INTO document VALUES (1, REPEAT('x', 33 << 20))", "UPDATE document SET id = 2")
+        it.move("switch")
+
+
+def an_interrupted_switch_releases_the_clients(shop):
+    with shop([ITEM, ITEMS]) as it:
+        it.copy()
+        reader = it.direct()
+        reader("BEGIN", "SELECT * FROM shop_1.diwan_move_new_item")
+        with subprocess.Popen(it.command("switch", "--deadline", "10m")) as switch:
+            eventually("the source is parked", lambda: ("item",) not in it.direct()("SHOW TABLES"))
+            switch.terminate()
+
+        assert it.client().value("SELECT COUNT(*) FROM item") == 4
+        reader("COMMIT")
+        it.wait_for("'following'")
+        assert not it.move("status")["is_switched"]
+
+
+def the_lag_grows_while_a_server_hangs(shop):
+    with shop([ITEM, ITEMS]) as it:
+        it.copy()
+        with paused(it.server):
+            eventually("the lag grows", lambda: it.move("status")["lag_ms"] > 2000)
+
+
+def a_locked_table_does_not_block_other_sequences(shop):
+    other = f"{SHARDED}, {SEQUENCE}}}\n    other: {{{SHARDED.replace('item', 'other')}, {SEQUENCE}"
+    with shop([ITEM, ITEM.replace("item", "other")], other) as it:
+        it.copy()
+        it.move("switch")
+        locker = it.direct()
+        locker("LOCK TABLES shop_1.item WRITE")
+
+        assert "cannot reserve keys for item" in it.client().error("INSERT INTO item (owner) VALUES (0)")
+        it.client()("INSERT INTO other (owner) VALUES (0)")
+        locker("UNLOCK TABLES")
+        it.client()("INSERT INTO item (owner) VALUES (0)")
+
+
 CASES = [
     plan_refuses_what_cannot_be_moved,
     plan_lists_the_statements_that_get_worse,
@@ -341,6 +386,10 @@ CASES = [
     the_members_of_an_existing_target_are_compared,
     a_rule_can_spell_a_table_in_another_case,
     a_sequence_fills_an_invisible_key,
+    a_huge_event_does_not_stop_the_move,
+    an_interrupted_switch_releases_the_clients,
+    the_lag_grows_while_a_server_hangs,
+    a_locked_table_does_not_block_other_sequences,
 ]
 
 

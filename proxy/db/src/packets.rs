@@ -29,6 +29,8 @@ pub(crate) struct PacketStream {
     output: Vec<u8>,
     /// Sequence number of the next packet to write.
     pub(crate) sequence: u8,
+    /// Maximum size of a payload that is read.
+    pub(crate) payload_bytes_max: usize,
 }
 
 /// The remainder of an oversized payload that is being discarded.
@@ -38,10 +40,10 @@ struct OversizedPayload {
     is_last: bool,
 }
 
-fn payload_too_long() -> io::Error {
+fn payload_too_long(bytes_max: usize) -> io::Error {
     io::Error::new(
         io::ErrorKind::FileTooLarge,
-        format!("packet exceeds the limit of {MESSAGE_BYTES_MAX} bytes"),
+        format!("packet exceeds the limit of {bytes_max} bytes"),
     )
 }
 
@@ -54,6 +56,7 @@ impl PacketStream {
             excess: None,
             output: Vec::new(),
             sequence: 0,
+            payload_bytes_max: MESSAGE_BYTES_MAX,
         }
     }
 
@@ -77,7 +80,7 @@ impl PacketStream {
                 excess.bytes -= discarded_bytes;
                 if excess.bytes == 0 && excess.is_last {
                     self.excess = None;
-                    return Err(payload_too_long());
+                    return Err(payload_too_long(self.payload_bytes_max));
                 }
             }
 
@@ -91,7 +94,8 @@ impl PacketStream {
                     | usize::from(header[1]) << 8
                     | usize::from(header[2]) << 16;
                 let is_last = length < PAYLOAD_BYTES_MAX;
-                if self.excess.is_some() || self.partial_payload.len() + length > MESSAGE_BYTES_MAX
+                if self.excess.is_some()
+                    || self.partial_payload.len() + length > self.payload_bytes_max
                 {
                     self.sequence = header[3].wrapping_add(1);
                     self.input.advance(HEADER_BYTES);

@@ -17,7 +17,7 @@ pub enum TableChange {
 }
 
 /// Returns how a statement can change the tables that it names, if it can.
-fn classify(lexed: &Lexed<'_>) -> Option<TableChange> {
+fn possible_change(lexed: &Lexed<'_>) -> Option<TableChange> {
     const OBJECTS: [&str; 12] = [
         "TABLE",
         "TABLES",
@@ -79,7 +79,7 @@ pub fn find_changed_table<'t>(
         return Some((tables.iter().find(is_named)?, TableChange::Rows));
     };
 
-    let change = classify(&lexed)?;
+    let change = possible_change(&lexed)?;
     let name = |index: usize| lexed.unquoted_name(index);
     let identifiers = (1..lexed.tokens.len()).filter(|index| lexed.is_identifier(*index));
     if lexed.token_is(0, "RENAME")

@@ -43,8 +43,9 @@ fn plan(planner: &Planner, sql: &str) -> Result<Plan, Rejection> {
 
 /// Returns the floor and the size of the block that a statement lacks.
 fn demand(planner: &Planner, sql: &str) -> (u64, u64) {
-    assert_eq!(plan(planner, sql).unwrap_err().number, SEQUENCE_EXHAUSTED);
-    let demand = planner.sequence_demands().pop().unwrap();
+    let rejection = plan(planner, sql).unwrap_err();
+    assert_eq!(rejection.number, SEQUENCE_EXHAUSTED);
+    let demand = planner.sequence_demand(&rejection.reason).unwrap();
     (demand.floor, demand.keys)
 }
 

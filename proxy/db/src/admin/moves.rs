@@ -1,5 +1,5 @@
-//! The routes of `diwan db move`. Whoever starts a move can read all rows, so each command needs the
-//! password of an administrator.
+//! The routes of `diwan db move`. A move can copy all rows to any server, so each command needs
+//! the password of an administrator.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ fn to_api_error(error: MoveError) -> ApiError {
     ApiError::new(code, error)
 }
 
-fn authenticate(
+fn require_administrator(
     live: &LiveConfig,
     call: &ApiRequest,
     request: &MoveRequest,
@@ -76,7 +76,7 @@ pub(super) async fn get_move(proxy: Proxy, _: ApiRequest) -> Reply<MoveStatus> {
 pub(super) async fn run_move_command(proxy: Proxy, call: ApiRequest) -> Result<Response, ApiError> {
     let live = live_config(&proxy)?;
     let request: MoveRequest = call.json()?;
-    authenticate(&live, &call, &request)?;
+    require_administrator(&live, &call, &request)?;
 
     fn respond(outcome: Result<impl serde::Serialize, MoveError>) -> Result<Response, ApiError> {
         Ok(Json(outcome.map_err(to_api_error)?).into_response())

@@ -281,6 +281,12 @@ impl Backend {
         });
     }
 
+    /// Lifts the limit on the size of a packet. An event of the binary log has two versions of a
+    /// row, which may belong to any database.
+    pub(crate) fn accept_any_packet_size(&mut self) {
+        self.packets.payload_bytes_max = usize::MAX;
+    }
+
     /// Returns whether the circuit breaker has made the connection unusable.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.interruption

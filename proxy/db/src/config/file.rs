@@ -200,8 +200,8 @@ fn add_rules(entries: &mut Vec<Entry>, rules: Node) {
     }
 }
 
-/// Returns what a move replaces, as YAML: the data sources of a logical database, and the rules that
-/// place its tables. The rules for its columns belong to neither side.
+/// Returns what a move replaces, as YAML: the data sources of a logical database, and the rules
+/// that place its tables. The rules for its columns belong to neither side.
 pub(crate) fn database_definition(files: &[ConfigFile], database: &str) -> String {
     let mut entries = take_definition(&mut export_database(files, database));
     entries.retain(|entry| entry.key != "rules");
@@ -269,8 +269,8 @@ pub(crate) fn replace_definition(
     Ok(())
 }
 
-/// Returns a text that differs between two settings if they can store a database's rows differently.
-/// The addresses, the replicas and the masks are not part of it.
+/// Returns a text that differs between two settings if they can store a database's rows
+/// differently. The addresses, the replicas and the masks are not part of it.
 pub(crate) fn routing_rules(settings: &Settings, database: &str) -> String {
     let mut databases = settings.databases.iter();
     let Some(config) = databases.find(|config| config.name == database) else {

@@ -66,8 +66,7 @@ pub(crate) struct LiveConfig {
     changing: Mutex<()>,
     /// Lock that is held while this proxy changes the shared `KILL` requests.
     editing_kills: Mutex<()>,
-    /// Lock that is held while this proxy reserves keys for a SEQUENCE generator.
-    reserving: Mutex<()>,
+    reservations: sequences::Reservations,
     pub(crate) gate: TransactionGate,
     moves: MoveHandle,
     /// Wakes the task that follows the shared configuration.
@@ -173,7 +172,7 @@ impl LiveConfig {
             loaded_files: Mutex::new(files.clone()),
             changing: Mutex::default(),
             editing_kills: Mutex::default(),
-            reserving: Mutex::default(),
+            reservations: Default::default(),
             gate,
             moves: MoveHandle {
                 orders,

@@ -6,11 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use diwan_proxy_sharding::{SEQUENCE_TABLE, SequenceDemand};
 use diwan_service_db_decisions::SEQUENCE_LOG;
 use diwan_wire_mysql::ServerError;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::record::{edit_record, read_record};
@@ -18,7 +20,7 @@ use super::stored::{read_file, write_file};
 use super::{ChangeError, LiveConfig};
 use crate::backend::{Backend, BackendError};
 use crate::cluster::{Cluster, Database};
-use crate::moves::mysql::{key_counter, quote};
+use crate::moves::mysql::{key_counter, quote_name};
 
 const FILE_NAME: &str = "sequences.json";
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -28,6 +30,13 @@ const NO_SUCH_TABLE: u16 = 1146;
 /// The end of each table's last block, by `DATABASE.TABLE` in lower case.
 type Marks = BTreeMap<String, u64>;
 
+/// The locks of this proxy's reservations. A table that is blocked does not delay the others.
+#[derive(Default)]
+pub(super) struct Reservations {
+    tables: parking_lot::Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
+    marks: Mutex<()>,
+}
+
 #[derive(Debug, thiserror::Error)]
 enum ReservationError {
     #[error(transparent)]
@@ -36,7 +45,7 @@ enum ReservationError {
     Store(#[from] ChangeError),
     #[error("its first key cannot be generated under LOCK TABLES")]
     Locked,
-    #[error("a server or the log store has not responded in time")]
+    #[error("the table is locked, or a server or the log store has not responded in time")]
     Timeout,
 }
 
@@ -46,7 +55,8 @@ async fn read_floor(
     table: &str,
     demand: &SequenceDemand,
 ) -> Result<u64, BackendError> {
-    let (column, table) = (quote(&demand.column), quote(table));
+    let column = quote_name(&demand.column);
+    let table = quote_name(table);
     let sql = format!("SELECT MAX({column}) FROM {table}");
     let largest = backend.query_number(sql.as_bytes()).await?;
     let floor = largest.map_or(1, |key| key.saturating_add(1));
@@ -55,8 +65,8 @@ async fn read_floor(
     }
 
     let sql = format!("SHOW CREATE TABLE {table}");
-    let definition = backend.query_column(sql.as_bytes(), "Create Table").await?;
-    let definition = definition.flatten().unwrap_or_default();
+    let row = backend.query_column(sql.as_bytes(), "Create Table").await?;
+    let definition = row.flatten().unwrap_or_default();
     Ok(floor.max(key_counter(&String::from_utf8_lossy(&definition))))
 }
 
@@ -66,7 +76,8 @@ async fn reserve_on_server(
     demand: &SequenceDemand,
     floor: u64,
 ) -> Result<u64, BackendError> {
-    let (name, keys) = (hex::encode(demand.table.to_lowercase()), demand.keys);
+    let name = hex::encode(demand.table.to_lowercase());
+    let keys = demand.keys;
     let reserve = [format!(
         "INSERT INTO {SEQUENCE_TABLE} VALUES (X'{name}', LAST_INSERT_ID({floor} + {keys})) \
          ON DUPLICATE KEY UPDATE next_key = LAST_INSERT_ID(GREATEST(next_key, {floor}) + {keys})"
@@ -89,49 +100,52 @@ async fn reserve_on_server(
 }
 
 impl LiveConfig {
-    /// Gives a planner the blocks that its statements have lacked. `has_table_locks` tells that the
-    /// session's own locks would block a read of the tables.
-    pub(crate) async fn reserve_sequence_blocks(
+    /// Gives a planner the block that a table lacks. `has_table_locks` tells that the session's own
+    /// locks would block a read of the table.
+    pub(crate) async fn reserve_sequence_block(
         &self,
-        cluster: &Cluster,
-        database: &Database,
+        (cluster, database): (&Cluster, &Database),
+        table: &str,
         has_table_locks: bool,
     ) -> Result<(), ServerError> {
+        let name = format!("{}.{table}", database.name).to_lowercase();
+        let table_lock = self
+            .reservations
+            .tables
+            .lock()
+            .entry(name.clone())
+            .or_default()
+            .clone();
         let reserve = async {
-            let _reserving = self.reserving.lock().await;
-            for demand in database.planner.sequence_demands() {
+            let _reserving = table_lock.lock().await;
+            // Another session may have made the reservation in the meantime.
+            if let Some(demand) = database.planner.sequence_demand(table) {
                 let block = self
-                    .reserve_block(cluster, database, &demand, has_table_locks)
-                    .await;
-                // A table that cannot get a block must not fail the statements of the others.
-                let keys = block.as_ref().map_or(0..0, Clone::clone);
-                database.planner.add_sequence_block(&demand.table, keys);
-                block.map_err(|error| (demand.table, error))?;
+                    .reserve_block((cluster, database), &name, &demand, has_table_locks)
+                    .await?;
+                database.planner.add_sequence_block(table, block);
             }
             Ok(())
         };
 
-        let outcome = timeout(RESERVATION_TIMEOUT, reserve).await;
-        let timed_out = |_| Err(("a table".to_owned(), ReservationError::Timeout));
-        outcome.unwrap_or_else(timed_out).map_err(|(table, error)| {
-            // 1467 is ER_AUTOINC_READ_FAILED.
-            ServerError::new(
-                1467,
-                b"HY000",
-                format!("cannot reserve keys for {table}: {error}"),
-            )
-        })
+        timeout(RESERVATION_TIMEOUT, reserve)
+            .await
+            .unwrap_or(Err(ReservationError::Timeout))
+            .map_err(|error| {
+                let text = format!("cannot reserve keys for {table}: {error}");
+                // 1467 is ER_AUTOINC_READ_FAILED.
+                ServerError::new(1467, b"HY000", text)
+            })
     }
 
     async fn reserve_block(
         &self,
-        cluster: &Cluster,
-        database: &Database,
+        (cluster, database): (&Cluster, &Database),
+        name: &str,
         demand: &SequenceDemand,
         has_table_locks: bool,
     ) -> Result<Range<u64>, ReservationError> {
-        let name = format!("{}.{}", database.name, demand.table).to_lowercase();
-        let mut mark = self.read_marks().await?.get(&name).copied().unwrap_or(0);
+        let mut mark = self.read_marks().await?.get(name).copied().unwrap_or(0);
         if has_table_locks && mark == 0 && demand.is_first {
             return Err(ReservationError::Locked);
         }
@@ -164,7 +178,7 @@ impl LiveConfig {
             }
 
             let block = end - demand.keys..end;
-            mark = self.advance_mark(&name, &block).await?;
+            mark = self.advance_mark(name, &block).await?;
             if mark <= block.start {
                 return Ok(block);
             }
@@ -189,6 +203,7 @@ impl LiveConfig {
             let mark = marks.entry(name.to_owned()).or_default();
             std::mem::replace(mark, block.end.max(*mark))
         };
+        let _editing = self.reservations.marks.lock().await;
         if let Some(logs) = &self.options.logs {
             return edit_record(logs, SEQUENCE_LOG, advance).await;
         }

@@ -6,10 +6,10 @@ use crate::{ChangeError, StartError};
 /// The reason why a step or a command of a move has failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
-    #[error("{shard}: {}", describe(error))]
+    #[error("{shard}: {}", describe_cause(error))]
     Server { shard: String, error: BackendError },
     /// Another transaction has locked a row or a table.
-    #[error("a transaction holds a lock")]
+    #[error("a transaction or a query on a server holds a lock on a table of the move")]
     Locked,
     /// The rows of a read exceed the memory budget.
     #[error("the rows are too large to be read together")]
@@ -48,7 +48,7 @@ impl MoveError {
 }
 
 /// Returns the cause of an error, without the name of its data source.
-fn describe(error: &BackendError) -> String {
+fn describe_cause(error: &BackendError) -> String {
     match error {
         BackendError::Server(error) => error.to_string(),
         BackendError::Lost { reason, .. } | BackendError::Unavailable { reason, .. } => {
@@ -56,3 +56,8 @@ fn describe(error: &BackendError) -> String {
         }
     }
 }
+
+/// The reason why a table cannot be moved, as a phrase that follows its name.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Unmovable(pub(super) String);

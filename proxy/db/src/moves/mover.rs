@@ -67,7 +67,8 @@ impl<S: Shard> Mover<S> {
         mut shards: Shards<S>,
         tables: Vec<Table>,
     ) -> Result<Self, MoveError> {
-        let (active, run) = (shards.record.active, shards.record.run);
+        let active = shards.record.active;
+        let run = shards.record.run;
         let mut progress = Checkpoint::load(&mut shards.connections[active.other()], run).await?;
         let is_new = progress.positions.is_empty();
 
@@ -239,7 +240,8 @@ impl<S: Shard> Mover<S> {
                 if let Some((replica, lag)) = connection.replica_lag().await
                     && lag >= REPLICA_LAG_MAX
                 {
-                    let (side, seconds) = (side.name(), lag.as_secs());
+                    let side = side.name();
+                    let seconds = lag.as_secs();
                     self.lagging_replica = Some(format!(
                         "the {side} replica {replica}, which lags by {seconds} s"
                     ));

@@ -46,7 +46,8 @@ async fn apply_naming(
 
     let mut renames = Vec::new();
     for node in record.own_nodes(side, shard) {
-        let (active, parked) = (node.table.clone(), node.parked_name(side));
+        let active = node.table.clone();
+        let parked = node.parked_name(side);
         match (naming, exists(&active), exists(&parked)) {
             (Naming::Active, false, true) => renames.push((parked, active)),
             (Naming::Parked, true, false) => renames.push((active, parked)),

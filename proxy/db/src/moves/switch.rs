@@ -80,19 +80,26 @@ impl<S: Shard> Mover<S> {
         }
     }
 
-    /// Makes the other side active, with `run` as its run. Whatever the outcome is, the move needs a
-    /// new mover afterwards, which also releases the transactions after a failure.
+    /// Makes the other side active, with `run` as its run. Whatever the outcome is, the move needs
+    /// a new mover afterwards, which also releases the transactions after a failure.
+    ///
+    /// `interruption` ends the switch unless its commit has started.
     pub(crate) async fn switch(
         mut self,
         environment: &impl Environment<Shard = S>,
         pause_max: Duration,
         run: u64,
+        interruption: impl Future<Output = ()>,
     ) -> Result<(), MoveError> {
         let deadline = Instant::now() + pause_max;
         let hand_over = self.hand_over(environment, deadline, run);
-        let outcome = timeout_at(deadline + DEADLINE_GRACE, hand_over)
-            .await
-            .unwrap_or_else(|_| Err(MoveError::Deadline("a server to respond".into())));
+        let outcome = tokio::select! {
+            biased;
+            () = interruption => Err(MoveError::Refused("the command was interrupted".into())),
+            outcome = timeout_at(deadline + DEADLINE_GRACE, hand_over) => {
+                outcome.unwrap_or_else(|_| Err(MoveError::Deadline("a server to respond".into())))
+            }
+        };
 
         if let Err(error) = outcome {
             // The next mover would also do this, but it needs the log store. Only this mover can
@@ -111,7 +118,8 @@ impl<S: Shard> Mover<S> {
         deadline: Instant,
         run: u64,
     ) -> Result<(), MoveError> {
-        let (source, target) = (self.source_side(), self.target_side());
+        let source = self.source_side();
+        let target = self.target_side();
         environment.hold_transactions(deadline).await?;
         self.wait_for_prepared_branches(deadline).await?;
 
@@ -175,7 +183,8 @@ impl<S: Shard> Mover<S> {
     /// Keeps the targets from generating a key that a deleted row of the sources has had.
     async fn carry_key_counters(&mut self) -> Result<(), MoveError> {
         let tables = self.tables.clone();
-        let (source, target) = (self.source_side(), self.target_side());
+        let source = self.source_side();
+        let target = self.target_side();
         for table in tables.iter().filter(|table| table.has_key_counter) {
             let mut counter = 0;
             for node in 0..table.source_count(source) {

@@ -329,7 +329,8 @@ impl<S: Shard> Mover<S> {
     ) -> Result<(), MoveError> {
         let tables = self.tables.clone();
         let table = &tables[table_index];
-        let (source_side, target_side) = (self.source_side(), self.target_side());
+        let source_side = self.source_side();
+        let target_side = self.target_side();
 
         // A key that belongs to another physical table must not delete that table's row.
         let targets = |row: &[u8]| {
@@ -338,7 +339,7 @@ impl<S: Shard> Mover<S> {
             }
             table
                 .targets(target_side, row)
-                .map_err(Obstacle::Unroutable)
+                .map_err(|rejection| Obstacle::Unroutable(rejection.reason))
         };
 
         let mut writes = BTreeMap::<usize, NodeWrite>::new();

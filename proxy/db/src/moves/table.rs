@@ -4,7 +4,7 @@
 //! by the other shard keys of both sides. A key therefore selects one physical table on each side,
 //! even if two shards have the same primary key.
 
-use diwan_proxy_sharding::RowRouter;
+use diwan_proxy_sharding::{Rejection, RowRouter};
 use diwan_wire_mysql::{read_text_row, write_text_row};
 use serde::{Deserialize, Serialize};
 
@@ -100,7 +100,7 @@ impl Table {
 
     /// Returns the node that a side's rules select for a row or a key, or the reason why there is
     /// none. A table that is not split has all rows in its first node.
-    pub(crate) fn route(&self, side: Side, row: &[u8]) -> Result<usize, String> {
+    pub(crate) fn route(&self, side: Side, row: &[u8]) -> Result<usize, Rejection> {
         let Some(router) = &self.routers[side] else {
             return Ok(0);
         };
@@ -120,13 +120,16 @@ impl Table {
                     .contains(&&*column.name.to_lowercase())
         };
         if self.columns.iter().zip(&values).any(is_foreign_text) {
-            return Err("its shard key is neither ASCII nor UTF-8".into());
+            return Err(Rejection::unsupported(
+                "its shard key is neither ASCII nor UTF-8",
+                "",
+            ));
         }
-        router.route(&value).map_err(|rejection| rejection.reason)
+        router.route(&value)
     }
 
     /// Returns the nodes of the inactive side `side` that must have a copy of a row.
-    pub(crate) fn targets(&self, side: Side, row: &[u8]) -> Result<Vec<usize>, String> {
+    pub(crate) fn targets(&self, side: Side, row: &[u8]) -> Result<Vec<usize>, Rejection> {
         if self.routers[side].is_some() {
             return Ok(vec![self.route(side, row)?]);
         }

@@ -1,8 +1,8 @@
 //! The comparison of both sides while clients write.
 //!
 //! A row may differ only because its change has not been copied yet. A server logs a change before
-//! it becomes visible, so such a key appears in the binary log up to its current end. The mover then
-//! replaces the copy and reads it back. Any other difference is real.
+//! it becomes visible, so such a key appears in the binary log up to its current end. The mover
+//! then replaces the copy and reads it back. Any other difference is real.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -30,8 +30,9 @@ impl Session {
         match statement {
             DistSql::Preview(sql) => {
                 let mut routes = self.preview_routes(sql.trim_ascii());
-                while self.lacks_keys(&routes) {
-                    self.reserve_keys().await?;
+                while let Err(error) = &routes
+                    && self.reserve_missing_keys(error).await?
+                {
                     routes = self.preview_routes(sql.trim_ascii());
                 }
                 let rows = routes?;

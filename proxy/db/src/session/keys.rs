@@ -1,7 +1,8 @@
-//! Generated keys: their reservation, the one that an OK packet reports, and the session's value of `LAST_INSERT_ID()`.
+//! Generated keys: their reservation, the one that an OK packet reports, and the session's value of
+//! `LAST_INSERT_ID()`.
 
 use diwan_proxy_sharding::{Access, LastId, Plan, SEQUENCE_EXHAUSTED, SEQUENCE_EXHAUSTED_STATE};
-use diwan_wire_mysql::{OkPacket, read_text_row};
+use diwan_wire_mysql::{OkPacket, ServerError, read_text_row};
 
 use super::{CommandError, Session};
 
@@ -14,19 +15,30 @@ fn distinct_sources(sources: &[usize]) -> Vec<usize> {
 }
 
 impl Session {
-    /// Returns whether a statement was not planned because a SEQUENCE generator needs a new block.
-    pub(super) fn lacks_keys<T>(&self, outcome: &Result<T, CommandError>) -> bool {
+    /// Reserves a block if a statement has failed for lack of SEQUENCE keys, and returns whether
+    /// the statement must be planned again.
+    pub(super) async fn reserve_missing_keys(
+        &self,
+        error: &CommandError,
+    ) -> Result<bool, CommandError> {
         // A stored program can signal any error number.
-        matches!(outcome, Err(CommandError::Recoverable(error))
-            if error.number == SEQUENCE_EXHAUSTED && error.state == SEQUENCE_EXHAUSTED_STATE)
-    }
+        let CommandError::Recoverable(ServerError {
+            number: SEQUENCE_EXHAUSTED,
+            state: SEQUENCE_EXHAUSTED_STATE,
+            text,
+        }) = error
+        else {
+            return Ok(false);
+        };
 
-    pub(super) async fn reserve_keys(&self) -> Result<(), CommandError> {
-        let has_table_locks = self.has_table_locks();
-        Ok(self
-            .live
-            .reserve_sequence_blocks(&self.cluster, &self.database, has_table_locks)
-            .await?)
+        let table = String::from_utf8_lossy(text);
+        let place = (&*self.cluster, &*self.database);
+        Box::pin(
+            self.live
+                .reserve_sequence_block(place, &table, self.has_table_locks()),
+        )
+        .await?;
+        Ok(true)
     }
 
     /// Gives the connections of a statement the session's value, instead of another session's.

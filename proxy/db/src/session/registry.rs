@@ -51,7 +51,8 @@ pub(crate) struct SessionHandle {
     pub(crate) peer: SocketAddr,
     is_close_requested: AtomicBool,
     is_killed: AtomicBool,
-    /// Whether the session runs a statement or has a transaction, so that a switch must wait for it.
+    /// Whether the session runs a statement or has a transaction, so that a switch must wait for
+    /// it.
     is_admitted: AtomicBool,
     pub(crate) close_requested: Notify,
     /// Lock held while a `KILL QUERY` is in flight.

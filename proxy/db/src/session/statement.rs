@@ -244,10 +244,10 @@ impl Session {
                 Ok(Err(rejection)) => Box::pin(self.federate(sql, parameters, rejection)).await,
                 Err(error) => Err(error),
             };
-            if !self.lacks_keys(&outcome) {
-                break outcome;
+            match &outcome {
+                Err(error) if self.reserve_missing_keys(error).await? => {}
+                _ => break outcome,
             }
-            Box::pin(self.reserve_keys()).await?;
             plan = self.plan_statement(sql, parameters.unwrap_or_default());
         };
 

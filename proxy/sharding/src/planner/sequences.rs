@@ -9,8 +9,8 @@ use super::Planner;
 use crate::schema::{Column, integer_range};
 use crate::{Rejection, Value};
 
-/// The error number of a statement that needs a new block. Plan it again after
-/// [`Planner::add_sequence_block`].
+/// The error number of a statement that needs a new block. The error's text is the name of the
+/// table. Plan the statement again after [`Planner::add_sequence_block`].
 pub const SEQUENCE_EXHAUSTED: u16 = 9002;
 /// The SQLSTATE of that error. No server can send it, because it has lower-case letters.
 pub const SEQUENCE_EXHAUSTED_STATE: [u8; 5] = *b"block";
@@ -104,7 +104,7 @@ impl Sequences {
                 floor: first,
                 is_first: sequence.block.end == 0,
             });
-            let text = format!("no keys are reserved for {}", request.table);
+            let text = request.table;
             return Err(Rejection::new(
                 SEQUENCE_EXHAUSTED,
                 &SEQUENCE_EXHAUSTED_STATE,
@@ -120,17 +120,13 @@ impl Sequences {
 }
 
 impl Planner {
-    /// Returns the tables for which a statement has failed with [`SEQUENCE_EXHAUSTED`].
-    pub fn sequence_demands(&self) -> Vec<SequenceDemand> {
-        let sequences = self.sequences.0.lock();
-        sequences
-            .values()
-            .filter_map(|sequence| sequence.demand.clone())
-            .collect()
+    /// Returns what a table lacks, if a statement has failed with [`SEQUENCE_EXHAUSTED`] since its
+    /// last block.
+    pub fn sequence_demand(&self, table: &str) -> Option<SequenceDemand> {
+        self.sequences.0.lock().get(table)?.demand.clone()
     }
 
-    /// Replaces the block of a table with one that no other proxy has or will get. It is empty if
-    /// the reservation has failed.
+    /// Replaces the block of a table with one that no other proxy has or will get.
     pub fn add_sequence_block(&self, table: &str, block: Range<u64>) {
         let mut sequences = self.sequences.0.lock();
         let sequence = sequences.entry(table.to_owned()).or_default();

@@ -251,7 +251,8 @@ fn format_progress(status: &MoveStatus) -> String {
         MovePhase::Verifying => "verifying",
     };
 
-    let (done, total) = (status.rows_done, status.rows_total);
+    let done = status.rows_done;
+    let total = status.rows_total;
     let mut text = format!("{activity}, {done} of about {total} rows");
     if let Some(seconds) = status.remaining_seconds {
         text += &format!(", about {} left", format_duration(seconds * 1000));
@@ -280,7 +281,8 @@ fn format_status(status: &MoveStatus) -> String {
         );
     }
     if let Some(lag_ms) = status.lag_ms {
-        let (lag, rows) = (format_duration(lag_ms), status.pending_rows);
+        let lag = format_duration(lag_ms);
+        let rows = status.pending_rows;
         add_line("lag", &format!("{lag}; deferred rows: {rows}"));
     }
     if let Some(cause) = &status.yields_to {

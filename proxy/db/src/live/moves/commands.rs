@@ -14,7 +14,7 @@ use crate::live::members::Member;
 use crate::live::shared_config::read_version;
 use crate::live::stored::StoredConfig;
 use crate::live::{AppliedConfig, ChangeError, LiveConfig};
-use crate::moves::mysql::{STATE_TABLE, quote};
+use crate::moves::mysql::{STATE_TABLE, quote_name};
 use crate::moves::plan::Survey;
 use crate::moves::{MoveError, MoveRecord, Side};
 use crate::{DataSource, Settings, Severity, SharedLogs, StartError};
@@ -199,7 +199,8 @@ impl LiveConfig {
         let statements = cluster.statistics.snapshot(usize::MAX);
         survey.forecast(&statements.shapes).await;
 
-        let (mut plan, tables) = (survey.plan, survey.tables);
+        let mut plan = survey.plan;
+        let tables = survey.tables;
         compare_settings(&cluster.settings, &new, &mut plan);
 
         // A checkpoint refers to the tables by their indexes.
@@ -302,16 +303,17 @@ impl LiveConfig {
             _ => {}
         }
 
-        let (active, sides) = (record.active, stored.sides(record)?);
+        let active = record.active;
+        let sides = stored.sides(record)?;
         self.order(Action::Finish { active }).await?;
 
         let mut unused_tables = Vec::new();
         for shard in record.shards(active.other()) {
             let nodes = record.own_nodes(active.other(), shard).into_iter();
             let mut names: Vec<String> = nodes
-                .map(|node| quote(&node.parked_name(active.other())))
+                .map(|node| quote_name(&node.parked_name(active.other())))
                 .collect();
-            names.push(quote(STATE_TABLE));
+            names.push(quote_name(STATE_TABLE));
             let sql = format!(
                 "SET foreign_key_checks = 0; DROP TABLE IF EXISTS {};",
                 names.join(", ")

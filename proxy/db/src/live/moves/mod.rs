@@ -7,6 +7,7 @@ mod term;
 use diwan_wire_admin::db::MoveStatus;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::LiveConfig;
 use crate::moves::{MoveRecord, Side};
@@ -15,8 +16,15 @@ pub(super) use supervisor::{Order, supervise_moves};
 /// The connection between a proxy's commands and the task that can run its mover.
 pub(super) struct MoveHandle {
     pub(super) orders: mpsc::Sender<Order>,
-    /// The run that this proxy's mover belongs to, and the fields of the status that it knows.
-    pub(super) status: Mutex<Option<(u64, MoveStatus)>>,
+    pub(super) status: Mutex<Option<PublishedStatus>>,
+}
+
+/// The fields of the status that this proxy's mover knew after its last step.
+#[derive(Clone)]
+pub(super) struct PublishedStatus {
+    run: u64,
+    time: Instant,
+    status: MoveStatus,
 }
 
 /// Adds what the record knows to a status.
@@ -34,7 +42,14 @@ impl LiveConfig {
     /// Returns the status of the move if this proxy runs it. That of an earlier run is void.
     fn own_move_status(&self) -> Option<MoveStatus> {
         let record = self.cluster().settings.moving.clone()?;
-        let (run, mut status) = self.moves.status.lock().clone()?;
+        let PublishedStatus {
+            run,
+            time,
+            mut status,
+        } = self.moves.status.lock().clone()?;
+        // The lag grows while the mover pauses or waits for a server.
+        let age_ms = time.elapsed().as_millis() as u64;
+        status.lag_ms = status.lag_ms.map(|lag_ms| lag_ms + age_ms);
         status.proxy.clone_from(&self.options.name);
         (run == record.run).then(|| complete_status(&record, status))
     }

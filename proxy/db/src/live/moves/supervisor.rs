@@ -11,6 +11,7 @@ use diwan_wire_admin::db::{MovePhase, MoveStatus};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
+use super::PublishedStatus;
 use super::term::Term;
 use crate::live::LiveConfig;
 use crate::live::members::Member;
@@ -164,7 +165,11 @@ impl Supervisor {
             status.problems.push(problem.clone());
         }
 
-        *live.moves.status.lock() = Some((self.run, status));
+        *live.moves.status.lock() = Some(PublishedStatus {
+            run: self.run,
+            time: Instant::now(),
+            status,
+        });
     }
 
     /// Runs a mover until it fails or becomes outdated.
@@ -176,7 +181,7 @@ impl Supervisor {
         }
         self.publish_status(live, MoveStatus::default());
         if let Some(Action::Finish { active }) = self.order.as_ref().map(|order| order.action) {
-            let outcome = finish(&term, active).await;
+            let outcome = remove_move(&term, active).await;
             self.reply(outcome.map(|()| Duration::ZERO));
             return Ok(());
         }
@@ -228,16 +233,14 @@ impl Supervisor {
         deadline: Duration,
     ) -> Result<Duration, MoveError> {
         mover.approach(deadline).await?;
-        if self
-            .order
-            .as_ref()
-            .is_none_or(|order| order.reply.is_closed())
-        {
-            return Err(MoveError::Refused("the command was interrupted".into()));
-        }
+        let interruption = async {
+            if let Some(order) = &mut self.order {
+                order.reply.closed().await;
+            }
+        };
 
         let started = Instant::now();
-        let outcome = mover.switch(term, deadline, random()).await;
+        let outcome = mover.switch(term, deadline, random(), interruption).await;
         // Only a new term shows for certain that a failed commit will not take effect.
         self.term = None;
         self.publish_status(live, MoveStatus::default());
@@ -296,7 +299,7 @@ async fn check_switch(
     live.require_move_support().await
 }
 
-async fn finish(term: &Term<'_>, active: Side) -> Result<(), MoveError> {
+async fn remove_move(term: &Term<'_>, active: Side) -> Result<(), MoveError> {
     if term.record.active != active {
         return Err(MoveError::Refused(
             "a switch has just happened; try again".into(),

@@ -44,7 +44,7 @@ const READ_BYTES: usize = 32 << 20;
 const COPY_AGAIN: &str = "then run `diwan db move start --copy-again`";
 
 /// Returns a position in a form that can be compared with others of its server.
-fn order(position: &LogPosition) -> (u64, u64) {
+fn sort_key(position: &LogPosition) -> (u64, u64) {
     let number = position.file.rsplit('.').next().unwrap_or_default();
     (number.parse().unwrap_or(0), position.offset)
 }
@@ -97,10 +97,12 @@ impl LogReader {
             let mut backend = connect_backend(&primary.source).await?;
             let identity = format!("SELECT {}", crate::cluster::SERVER_IDENTITY);
             if backend.query_control_row(&identity).await? != [primary.identity.clone()] {
-                let (name, reason) = (backend.name, "the address leads to another server".into());
+                let name = backend.name;
+                let reason = "the address leads to another server".into();
                 return Err(BackendError::Unavailable { name, reason });
             }
             backend.run_control(&[DUMP_SETTINGS]).await?;
+            backend.accept_any_packet_size();
             backend.send(&request).await?;
             Ok(backend)
         };
@@ -153,14 +155,14 @@ impl LogReader {
         until: &LogPosition,
         watched: &[WatchedTable<'_>],
     ) -> Result<Changes, MoveError> {
-        if order(until) < order(&self.decoder.resume_at) {
+        if sort_key(until) < sort_key(&self.decoder.resume_at) {
             let cause = format!("the binary log of {} has been reset", self.decoder.label);
             return Err(MoveError::LogGap(cause));
         }
 
         let mut keys = Vec::new();
         let mut bytes = 0;
-        let is_complete = |decoder: &Decoder| order(&decoder.position) >= order(until);
+        let is_complete = |decoder: &Decoder| sort_key(&decoder.position) >= sort_key(until);
         while !is_complete(&self.decoder) && keys.len() < READ_KEYS && bytes < READ_BYTES {
             let event = self.next_event().await?;
             bytes += event.len();
@@ -208,10 +210,13 @@ impl Decoder {
         keys: &mut Vec<Key>,
     ) -> Result<(), DecodeError> {
         // The header has a time, the type, a server ID, the length, the end position and flags.
-        let header = bytes.first_chunk::<HEADER_BYTES>();
-        let header = header.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
+        let header = bytes
+            .first_chunk::<HEADER_BYTES>()
+            .ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         let number = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|byte| header[at + byte]));
-        let (kind, length, end) = (header[4], number(9), number(13));
+        let kind = header[4];
+        let length = number(9);
+        let end = number(13);
         if HEARTBEAT_EVENTS.contains(&kind) {
             return Ok(());
         }
@@ -229,8 +234,8 @@ impl Decoder {
         };
         let ends_group = self.handle(&event, watched, keys)?;
 
-        // An event that the server makes up for the stream has no position. The others have only its
-        // low 32 bits, and a request cannot name a higher one.
+        // An event that the server makes up for the stream has no position. The others have only
+        // its low 32 bits, and a request cannot name a higher one.
         if end != 0 && kind != ROTATE_EVENT {
             self.position.offset += u64::from(end.wrapping_sub(self.position.offset as u32));
         }
@@ -339,8 +344,10 @@ impl Decoder {
         watched: &[WatchedTable<'_>],
         keys: &mut Vec<Key>,
     ) -> Result<(), DecodeError> {
-        let map = self.events.get_tme(rows.table_id());
-        let map = map.ok_or_else(|| io::Error::other("its table is unknown"))?;
+        let map = self
+            .events
+            .get_tme(rows.table_id())
+            .ok_or_else(|| io::Error::other("its table is unknown"))?;
         let is_named = |table: &&WatchedTable<'_>| {
             let name = table.physical.name.as_bytes();
             name.eq_ignore_ascii_case(map.table_name_raw())

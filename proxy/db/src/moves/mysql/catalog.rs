@@ -49,8 +49,8 @@ impl StoredColumn {
         self.extra.contains("auto_increment")
     }
 
-    /// Returns whether the type may be an ENUM or SET with characters that a definition cannot show,
-    /// such as emoji.
+    /// Returns whether the type may be an ENUM or SET with characters that a definition cannot
+    /// show, such as emoji.
     pub(in crate::moves) fn may_hide_members(&self) -> bool {
         self.sql_type.contains('?')
     }

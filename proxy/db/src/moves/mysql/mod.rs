@@ -15,7 +15,7 @@ pub(super) use primary::Primary;
 pub(crate) use primary::SideConfig;
 pub(crate) use shard::{MysqlShard, STATE_TABLE};
 pub(super) use sql::locking_clause;
-pub(crate) use sql::{key_counter, quote};
+pub(crate) use sql::{key_counter, quote_name};
 pub(crate) use tables::prepare_tables;
 pub(super) use tables::{describe_table, parent_node};
 pub(super) use {binlog::LogReader, catalog::text_rows};

@@ -210,7 +210,8 @@ impl Primary {
     /// Fails on a read-only server, even if the account may write there.
     pub(super) async fn require_writable(&mut self) -> Result<(), MoveError> {
         if is_on(&self.query_value("SELECT @@read_only").await?) {
-            let (label, name) = (&self.label, &self.source.name);
+            let label = &self.label;
+            let name = &self.source.name;
             return Err(MoveError::Refused(format!("{label}: {name} is read-only")));
         }
         Ok(())
@@ -232,8 +233,8 @@ impl Primary {
         }
     }
 
-    /// Runs a statement, and returns its first rows. Those beyond `bytes_max` are discarded, and the
-    /// second result is then false.
+    /// Runs a statement, and returns its first rows. Those beyond `bytes_max` are discarded, and
+    /// the second result is then false.
     pub(super) async fn query_limited(
         &mut self,
         sql: &[u8],
@@ -250,7 +251,9 @@ impl Primary {
         }
 
         let request = async {
-            let (mut rows, mut bytes, mut is_complete) = (Vec::new(), 0, true);
+            let mut rows = Vec::new();
+            let mut bytes = 0;
+            let mut is_complete = true;
             backend.send_query(sql).await?;
             if let ResponseStart::Columns(_) = backend.read_response_start().await? {
                 while let Row::Row(row) = backend.read_row().await? {

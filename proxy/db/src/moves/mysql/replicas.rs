@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::primary::connect_backend;
-use super::quote;
+use super::quote_name;
 use crate::DataSource;
 use crate::backend::{Backend, BackendError};
 use crate::cluster::query_lag;
@@ -69,7 +69,7 @@ impl Replica {
 
         let mut has_table = true;
         if let Some(table) = table {
-            let sql = format!("SELECT 1 FROM {} LIMIT 0", quote(table));
+            let sql = format!("SELECT 1 FROM {} LIMIT 0", quote_name(table));
             match backend.query_rows(sql.as_bytes()).await {
                 // 1146 is ER_NO_SUCH_TABLE.
                 Err(error) if error.error_number() == Some(1146) => has_table = false,

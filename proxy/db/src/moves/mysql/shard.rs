@@ -8,7 +8,7 @@ use diwan_wire_mysql::read_text_row;
 
 use super::primary::{Primary, SideConfig};
 use super::replicas::Replica;
-use super::{LogReader, key_counter, quote, text_rows};
+use super::{LogReader, key_counter, quote_name, text_rows};
 use crate::moves::shard::{Changes, LogPosition, Physical, ReadMode, Scan, Shard, WatchedTable};
 use crate::moves::sync::BATCH_KEYS;
 use crate::moves::{MoveError, Side};
@@ -71,7 +71,7 @@ impl MysqlShard {
     pub(super) async fn definition(&mut self, table: &str) -> Result<Vec<u8>, MoveError> {
         let rows = self
             .primary
-            .query(format!("SHOW CREATE TABLE {}", quote(table)))
+            .query(format!("SHOW CREATE TABLE {}", quote_name(table)))
             .await?;
         let definition = rows
             .first()
@@ -170,7 +170,7 @@ impl Shard for MysqlShard {
     async fn rename(&mut self, names: &[(String, String)]) -> Result<(), MoveError> {
         let pairs: Vec<String> = names
             .iter()
-            .map(|(from, to)| format!("{} TO {}", quote(from), quote(to)))
+            .map(|(from, to)| format!("{} TO {}", quote_name(from), quote_name(to)))
             .collect();
         let sql = format!("RENAME TABLE {}", pairs.join(", "));
         self.primary.query(sql).await.map(drop)
@@ -187,7 +187,8 @@ impl Shard for MysqlShard {
 
     async fn store_checkpoint(&mut self, checkpoint: &str) -> Result<(), MoveError> {
         self.primary.require_writable().await?;
-        let (side, bytes) = (self.side.name(), hex::encode(checkpoint));
+        let side = self.side.name();
+        let bytes = hex::encode(checkpoint);
         let sql = format!("REPLACE INTO {STATE_TABLE} VALUES ('{side}', X'{bytes}')");
         self.primary.query(sql).await.map(drop)
     }
@@ -214,7 +215,7 @@ impl Shard for MysqlShard {
     }
 
     async fn set_key_counter(&mut self, table: &str, value: u64) -> Result<(), MoveError> {
-        let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {value}", quote(table));
+        let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {value}", quote_name(table));
         self.primary.query(sql).await.map(drop)
     }
 

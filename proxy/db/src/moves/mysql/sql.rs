@@ -6,7 +6,7 @@ use super::json::inexact_numbers;
 use crate::moves::shard::{Physical, ReadMode, Scan};
 use crate::moves::table::{Column, ValueKind};
 
-pub(crate) fn quote(name: &str) -> String {
+pub(crate) fn quote_name(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn key_counter(definition: &str) -> u64 {
 
 /// Returns an expression whose text has a column's whole value.
 fn select_expression(column: &Column) -> String {
-    let name = quote(&column.name);
+    let name = quote_name(&column.name);
     match column.kind {
         // The addition removes the padding of ZEROFILL.
         ValueKind::Integer { .. } | ValueKind::Decimal | ValueKind::Year | ValueKind::Enum => {
@@ -107,7 +107,7 @@ fn push_operand(sql: &mut Vec<u8>, column: &Column, value: Option<&[u8]>) {
 }
 
 fn push_comparison(sql: &mut Vec<u8>, column: &Column, operator: &str, value: Option<&[u8]>) {
-    sql.extend_from_slice(format!("{} {operator} ", quote(&column.name)).as_bytes());
+    sql.extend_from_slice(format!("{} {operator} ", quote_name(&column.name)).as_bytes());
     push_operand(sql, column, value);
 }
 
@@ -134,13 +134,19 @@ impl Physical<'_> {
     fn select(&self) -> Vec<u8> {
         let mut columns: Vec<String> = self.table.columns.iter().map(select_expression).collect();
         // These values are only compared.
-        columns.extend(self.table.compared_columns.iter().map(|name| quote(name)));
-        let (columns, name) = (columns.join(", "), quote(&self.name));
+        columns.extend(
+            self.table
+                .compared_columns
+                .iter()
+                .map(|name| quote_name(name)),
+        );
+        let columns = columns.join(", ");
+        let name = quote_name(&self.name);
         format!("SELECT {columns} FROM {name} FORCE INDEX (PRIMARY)").into_bytes()
     }
 
-    /// Appends a condition for the rows whose keys have exactly these bytes. A collation alone would
-    /// also match the row of another shard whose key differs only in case.
+    /// Appends a condition for the rows whose keys have exactly these bytes. A collation alone
+    /// would also match the row of another shard whose key differs only in case.
     fn push_key_condition(&self, sql: &mut Vec<u8>, keys: &[&[u8]]) {
         let columns = &self.table.columns[..self.table.key_columns];
         sql.extend_from_slice(b" WHERE ");
@@ -148,7 +154,7 @@ impl Physical<'_> {
         if let [column] = columns
             && matches!(column.kind, ValueKind::Integer { .. })
         {
-            sql.extend_from_slice(format!("{} IN (", quote(&column.name)).as_bytes());
+            sql.extend_from_slice(format!("{} IN (", quote_name(&column.name)).as_bytes());
             push_list(sql, ",", keys, |sql, key| {
                 push_value(sql, column, values_of(key).pop().flatten());
             });
@@ -160,7 +166,8 @@ impl Physical<'_> {
             push_list(sql, " AND ", values, |sql, (column, value)| {
                 push_comparison(sql, column, if value.is_some() { "=" } else { "IS" }, value);
                 if let (ValueKind::Text { .. }, Some(text)) = (&column.kind, value) {
-                    let (name, bytes) = (quote(&column.name), hex::encode(text));
+                    let name = quote_name(&column.name);
+                    let bytes = hex::encode(text);
                     let exact = format!(" AND CAST({name} AS BINARY) = X'{bytes}'");
                     sql.extend_from_slice(exact.as_bytes());
                 }
@@ -185,8 +192,12 @@ impl Physical<'_> {
             });
         }
 
-        let order: Vec<String> = primary_key.iter().map(|key| quote(&key.name)).collect();
-        let (order, limit) = (order.join(", "), scan.limit);
+        let order: Vec<String> = primary_key
+            .iter()
+            .map(|key| quote_name(&key.name))
+            .collect();
+        let order = order.join(", ");
+        let limit = scan.limit;
         let lock = locking_clause(scan.mode, is_mariadb);
         sql.extend_from_slice(format!(" ORDER BY {order} LIMIT {limit}{lock}").as_bytes());
         sql
@@ -205,7 +216,7 @@ impl Physical<'_> {
     }
 
     pub(super) fn delete_statement(&self, keys: &[&[u8]]) -> Vec<u8> {
-        let mut sql = format!("DELETE FROM {}", quote(&self.name)).into_bytes();
+        let mut sql = format!("DELETE FROM {}", quote_name(&self.name)).into_bytes();
         self.push_key_condition(&mut sql, keys);
         sql
     }
@@ -217,10 +228,13 @@ impl Physical<'_> {
         bytes_max: usize,
     ) -> Vec<Vec<u8>> {
         let columns = &self.table.columns;
-        let names: Vec<String> = columns.iter().map(|column| quote(&column.name)).collect();
+        let names: Vec<String> = columns
+            .iter()
+            .map(|column| quote_name(&column.name))
+            .collect();
         let head = format!(
             "INSERT INTO {} ({}) VALUES ",
-            quote(&self.name),
+            quote_name(&self.name),
             names.join(", ")
         );
 

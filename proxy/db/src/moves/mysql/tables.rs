@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use diwan_proxy_sharding::{Schema, TableCopy};
 
 use super::{Catalog, MysqlShard, STATE_TABLE, SideConfig, TableInfo};
+use crate::moves::error::Unmovable;
 use crate::moves::table::{Column, Table, ValueKind};
 use crate::moves::{BySide, MoveError, MovedTable, Node, Shards, Side};
 
@@ -13,19 +14,24 @@ pub(in crate::moves) fn describe_table(
     moved: &MovedTable,
     info: &TableInfo,
     sides: &BySide<SideConfig>,
-) -> Result<Table, String> {
+) -> Result<Table, Unmovable> {
     let Some(primary_key) = info.primary_key() else {
-        return Err("it has no primary key: add one".into());
+        return Err(Unmovable("it has no primary key: add one".into()));
     };
     if primary_key.is_irregular {
-        return Err("its primary key has a prefix or a descending column".into());
+        return Err(Unmovable(
+            "its primary key has a prefix or a descending column".into(),
+        ));
     }
 
     let mut columns = Vec::new();
     for (position, column) in info.columns.iter().enumerate() {
-        let (name, sql_type) = (&column.name, &column.sql_type);
+        let name = &column.name;
+        let sql_type = &column.sql_type;
         let kind = column.kind().ok_or_else(|| {
-            format!("the column {name} has the type {sql_type}, which cannot be copied")
+            Unmovable(format!(
+                "the column {name} has the type {sql_type}, which cannot be copied"
+            ))
         })?;
         if !column.is_generated {
             columns.push(Column {
@@ -44,9 +50,9 @@ pub(in crate::moves) fn describe_table(
             .iter()
             .position(|column| column.name.to_lowercase() == *name)
         else {
-            return Err(format!(
+            return Err(Unmovable(format!(
                 "its key column {name} is generated or does not exist"
-            ));
+            )));
         };
 
         check_key_column(&columns[index], shard_keys.contains(name))?;
@@ -76,16 +82,18 @@ pub(in crate::moves) fn describe_table(
     })
 }
 
-fn check_key_column(column: &Column, is_shard_key: bool) -> Result<(), String> {
+fn check_key_column(column: &Column, is_shard_key: bool) -> Result<(), Unmovable> {
     let name = &column.name;
     match column.kind {
-        _ if !column.kind.can_be_key() => Err(format!(
+        _ if !column.kind.can_be_key() => Err(Unmovable(format!(
             "its key column {name} must be an integer, a DECIMAL, a date or a string"
-        )),
-        ValueKind::Timestamp(_) if is_shard_key => Err(format!(
+        ))),
+        ValueKind::Timestamp(_) if is_shard_key => Err(Unmovable(format!(
             "the shard of a row would depend on the time zone: make {name} a DATETIME"
-        )),
-        ValueKind::Enum if is_shard_key => Err(format!("its shard key {name} is an ENUM")),
+        ))),
+        ValueKind::Enum if is_shard_key => {
+            Err(Unmovable(format!("its shard key {name} is an ENUM")))
+        }
         _ => Ok(()),
     }
 }
@@ -143,7 +151,8 @@ async fn create_copy(
 ) -> Result<(), MoveError> {
     let active = shards.record.active;
     let inactive = active.other();
-    let (original, target) = (&moved.nodes[active][0], &moved.nodes[inactive][node]);
+    let original = &moved.nodes[active][0];
+    let target = &moved.nodes[inactive][node];
     let source = shards.connection(active, &original.shard);
     let definition = source.definition(&original.table).await?;
 
@@ -197,7 +206,8 @@ pub(crate) async fn prepare_tables(
             originals.push(info.ok_or_else(|| refuse(format!("{node} does not exist")))?);
         }
 
-        let mut table = describe_table(moved, originals[0], sides).map_err(refuse)?;
+        let mut table =
+            describe_table(moved, originals[0], sides).map_err(|Unmovable(cause)| refuse(cause))?;
         let sizes = originals.iter().map(|info| info.rows);
         table.rows = sizes.take(table.source_count(active)).sum();
         for (node, info) in moved.nodes[active].iter().zip(&originals) {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use diwan_proxy_sharding::is_internal_table;
 
 use super::Survey;
+use crate::moves::error::Unmovable;
 use crate::moves::{BySide, MovedTable, Node, Side};
 
 fn to_nodes(places: Vec<(String, String)>) -> Vec<Node> {
@@ -23,7 +24,8 @@ impl Survey<'_> {
         let mut tables = BTreeMap::<String, (String, Vec<String>)>::new();
         for (shard, server) in &self.servers[self.active] {
             for info in server.catalog.0.values() {
-                // An empty table that the operator has created for the other side is not parked yet.
+                // An empty table that the operator has created for the other side is not parked
+                // yet.
                 let other_rules = &self.sides[self.inactive()].rules;
                 let is_of_other_side = self
                     .counterpart(self.active, shard)
@@ -50,12 +52,15 @@ impl Survey<'_> {
         &self,
         name: &str,
         shards: &[String],
-    ) -> Result<BySide<Vec<Node>>, String> {
-        let (active, inactive) = (self.active, self.inactive());
+    ) -> Result<BySide<Vec<Node>>, Unmovable> {
+        let active = self.active;
+        let inactive = self.inactive();
         let mut from = self.sides[active].rules.table_layout(name).nodes;
         if from.is_empty() {
             let [shard] = shards else {
-                return Err("it is in several data sources and has no rule".into());
+                return Err(Unmovable(
+                    "it is in several data sources and has no rule".into(),
+                ));
             };
             from.push((shard.clone(), name.to_owned()));
         }
@@ -64,8 +69,9 @@ impl Survey<'_> {
         let rules = &self.sides[inactive].rules;
         let mut to = rules.table_layout(name).nodes;
         if to.is_empty() {
-            let shard = self.counterpart(active, &from[0].0);
-            let shard = shard.unwrap_or(rules.default_source());
+            let shard = self
+                .counterpart(active, &from[0].0)
+                .unwrap_or(rules.default_source());
             to.push((shard.to_owned(), name.to_owned()));
         }
 
@@ -84,7 +90,7 @@ impl Survey<'_> {
     }
 
     /// Returns whether a table must be moved, or the reason why it cannot be.
-    fn must_move(&self, name: &str, nodes: &BySide<Vec<Node>>) -> Result<bool, String> {
+    fn must_move(&self, name: &str, nodes: &BySide<Vec<Node>>) -> Result<bool, Unmovable> {
         let layouts = self.sides.map(|side| side.rules.table_layout(name));
         let is_split = layouts.old.is_split || layouts.new.is_split;
         let mut all_nodes = nodes.old.iter().chain(&nodes.new);
@@ -106,13 +112,17 @@ impl Survey<'_> {
         }
 
         if let Some(node) = all_nodes.find(|node| node.is_shared && is_split) {
-            Err(format!(
+            Err(Unmovable(format!(
                 "both rules use the table {node}. Give the new shards other names or databases"
-            ))
+            )))
         } else if layouts.old.is_hinted || layouts.new.is_hinted {
-            Err("a hint selects the shard of its rows, which their values do not show".into())
+            Err(Unmovable(
+                "a hint selects the shard of its rows, which their values do not show".into(),
+            ))
         } else if layouts.old.is_created_ahead || layouts.new.is_created_ahead {
-            Err("list its periods in actualDataNodes, and omit createAhead until the end".into())
+            Err(Unmovable(
+                "list its periods in actualDataNodes, and omit createAhead until the end".into(),
+            ))
         } else {
             Ok(true)
         }

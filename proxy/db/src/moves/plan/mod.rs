@@ -68,10 +68,10 @@ impl<'a> Survey<'a> {
         Ok(survey)
     }
 
-    /// Adds the warnings that a proxy would have after a switch, and the recorded statements that it
-    /// would make slower or reject.
+    /// Adds the warnings that a proxy would have after a switch, and the recorded statements that
+    /// it would make slower or reject.
     pub(crate) async fn forecast(&mut self, shapes: &[StatementShape]) {
-        self.plan.statements = statements::forecast(self, shapes);
+        self.plan.statements = statements::forecast_statements(self, shapes);
         for finding in survey_servers(&self.sides[self.inactive()].settings).await {
             self.warn(format!("after the switch, {finding}"));
         }

@@ -123,7 +123,8 @@ impl Survey<'_> {
                     .iter()
                     .any(|name| name.eq_ignore_ascii_case(&program.table))
                 {
-                    let (side, name) = (side.name(), &program.name);
+                    let side = side.name();
+                    let name = &program.name;
                     problems.push(format!(
                         "the {side} table {node} has the trigger {name}: drop it"
                     ));

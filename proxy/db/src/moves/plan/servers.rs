@@ -47,7 +47,8 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn is_same_database(&self, other: &Self) -> bool {
-        let (own, other) = (&self.primary, &other.primary);
+        let own = &self.primary;
+        let other = &other.primary;
         own.identity == other.identity && own.source.database == other.source.database
     }
 
@@ -62,7 +63,8 @@ impl Server {
         }
 
         let primary = &mut self.primary;
-        let (user, database) = (primary.source.user.clone(), primary.source.database.clone());
+        let user = primary.source.user.clone();
+        let database = primary.source.database.clone();
         for (sql, privileges) in PROBES {
             if let Err(error) = primary.query(sql).await
                 && matches!(error.error_number(), Some(1044 | 1142))
@@ -196,7 +198,8 @@ impl Survey<'_> {
                 if let Err(error) = primary.query("XA RECOVER").await
                     && error.error_number().is_some()
                 {
-                    let (label, user) = (&primary.label, &primary.source.user);
+                    let label = &primary.label;
+                    let user = &primary.source.user;
                     problems.push(format!("{label}: grant XA_RECOVER_ADMIN on *.* to {user}"));
                 }
             }

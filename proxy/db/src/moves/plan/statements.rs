@@ -13,7 +13,7 @@ use crate::backend::ConnectionOptions;
 use crate::moves::Side;
 
 /// Returns a planner for one side, as if all its tables existed.
-fn planner(survey: &Survey<'_>, side: Side) -> Planner {
+fn build_planner(survey: &Survey<'_>, side: Side) -> Planner {
     let mut schema = Schema::default();
     for (name, shards) in survey.logical_tables() {
         let Ok(nodes) = survey.place_table(&name, &shards) else {
@@ -38,8 +38,12 @@ fn planner(survey: &Survey<'_>, side: Side) -> Planner {
 }
 
 /// Returns the statements that get worse, with the rejected ones first.
-pub(super) fn forecast(survey: &Survey<'_>, shapes: &[StatementShape]) -> Vec<PlannedStatement> {
-    let [current, next] = [survey.active, survey.inactive()].map(|side| planner(survey, side));
+pub(super) fn forecast_statements(
+    survey: &Survey<'_>,
+    shapes: &[StatementShape],
+) -> Vec<PlannedStatement> {
+    let [current, next] =
+        [survey.active, survey.inactive()].map(|side| build_planner(survey, side));
     let now_ms = unix_ms();
     let now = Timestamp::from_millisecond(now_ms as i64).unwrap_or_default();
     let today = now.strftime("%Y-%m-%d").to_string();

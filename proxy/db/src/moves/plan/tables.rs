@@ -3,7 +3,8 @@
 use diwan_wire_admin::db::PlannedTable;
 
 use super::Survey;
-use crate::moves::mysql::{Index, StoredColumn, TableInfo, describe_table, quote};
+use crate::moves::error::Unmovable;
+use crate::moves::mysql::{Index, StoredColumn, TableInfo, describe_table, quote_name};
 use crate::moves::table::ValueKind;
 use crate::moves::{MoveError, MovedTable, Node, Side};
 
@@ -31,7 +32,7 @@ impl Survey<'_> {
     }
 
     /// Adds a table to the plan, and returns the definition of its sources.
-    fn check_sources(&mut self, moved: &MovedTable) -> Result<TableInfo, String> {
+    fn check_sources(&mut self, moved: &MovedTable) -> Result<TableInfo, Unmovable> {
         let names = |side: Side| moved.nodes[side].iter().map(Node::to_string).collect();
         let mut planned = PlannedTable {
             name: moved.name.clone(),
@@ -45,29 +46,29 @@ impl Survey<'_> {
             let info = self.stored_table(self.active, node);
             sources.push((
                 node,
-                info.ok_or(format!("{node} does not exist: create it"))?,
+                info.ok_or_else(|| Unmovable(format!("{node} does not exist: create it")))?,
             ));
         }
 
         let original = sources[0].1.clone();
         if original.kind != "BASE TABLE" {
-            return Err(format!(
+            return Err(Unmovable(format!(
                 "its type is {}, which cannot be moved",
                 original.kind
-            ));
+            )));
         }
         if original.engine != "InnoDB" {
-            return Err(format!(
+            return Err(Unmovable(format!(
                 "its engine is {}: convert it to InnoDB",
                 original.engine
-            ));
+            )));
         }
         for (node, info) in &sources {
             if let Some(difference) = original.difference(info) {
-                return Err(format!(
+                return Err(Unmovable(format!(
                     "{node} differs from {} in {difference}",
                     sources[0].0
-                ));
+                )));
             }
         }
 
@@ -147,7 +148,8 @@ impl Survey<'_> {
         for node in moved.nodes[side].iter().filter(|node| !node.is_shared) {
             let shard = self.counterpart(side, &node.shard);
             if shard.is_some_and(|shard| self.moved_table(shard, &node.table).is_some()) {
-                let (side, shard) = (side.name(), &node.shard);
+                let side = side.name();
+                let shard = &node.shard;
                 self.refuse(format!("the {side} {shard} is a database that clients use"));
             }
         }
@@ -197,7 +199,7 @@ impl Survey<'_> {
                 rules.table_of_node(shard, &node.table).is_some()
             });
 
-            let sql = format!("SELECT 1 FROM {} LIMIT 1", quote(&node.table));
+            let sql = format!("SELECT 1 FROM {} LIMIT 1", quote_name(&node.table));
             let Some(server) = self.servers[side].get_mut(&node.shard) else {
                 continue;
             };

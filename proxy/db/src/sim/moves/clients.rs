@@ -61,7 +61,7 @@ fn draw_changes(state: &mut State) -> Option<Changes> {
 }
 
 /// Returns each version of a changed row, with its shard.
-fn versions(changes: &Changes, side: Side) -> Vec<(usize, Item)> {
+fn row_versions(changes: &Changes, side: Side) -> Vec<(usize, Item)> {
     let items = changes
         .iter()
         .flat_map(|(_, before, after)| before.iter().chain(after));
@@ -69,7 +69,11 @@ fn versions(changes: &Changes, side: Side) -> Vec<(usize, Item)> {
 }
 
 /// Locks the rows and their tables, unless a table is missing.
-fn begin(state: &mut State, side: Side, is_direct: bool) -> Option<(Changes, BTreeSet<usize>)> {
+fn begin_transaction(
+    state: &mut State,
+    side: Side,
+    is_direct: bool,
+) -> Option<(Changes, BTreeSet<usize>)> {
     // A switch gives the inactive tables their names shortly before its commit, so clients keep to
     // the active side. The commit verifies that the former tables have lost their names.
     if side != state.record.active || state.is_held && !is_direct {
@@ -77,7 +81,7 @@ fn begin(state: &mut State, side: Side, is_direct: bool) -> Option<(Changes, BTr
     }
 
     let changes = draw_changes(state)?;
-    let versions = versions(&changes, side);
+    let versions = row_versions(&changes, side);
     let shards: BTreeSet<usize> = versions.iter().map(|(shard, _)| *shard).collect();
     if shards
         .iter()
@@ -97,8 +101,8 @@ fn begin(state: &mut State, side: Side, is_direct: bool) -> Option<(Changes, BTr
     Some((changes, shards))
 }
 
-fn finish(state: &mut State, side: Side, changes: &Changes, commits: bool) {
-    for (shard, item) in versions(changes, side) {
+fn finish_transaction(state: &mut State, side: Side, changes: &Changes, commits: bool) {
+    for (shard, item) in row_versions(changes, side) {
         state.servers[side][shard].locked_ids.remove(&item.id);
     }
     for (id, ..) in changes {
@@ -130,7 +134,7 @@ fn finish(state: &mut State, side: Side, changes: &Changes, commits: bool) {
 }
 
 /// Waits briefly, or now and then for longer than a switch may take.
-async fn think(world: &World) {
+async fn pause_client(world: &World) {
     let pause = {
         let mut state = world.lock();
         let limit_ms = if state.has_fault(150) { 4000 } else { 30 };
@@ -142,13 +146,13 @@ async fn think(world: &World) {
 /// Runs transactions. A direct client ignores holds, and keeps to the old side.
 pub(super) async fn run_client(world: World, is_direct: bool) {
     while world.lock().has_clients {
-        think(&world).await;
+        pause_client(&world).await;
         let side = if is_direct {
             Side::Old
         } else {
             world.lock().record.active
         };
-        let Some((changes, shards)) = begin(&mut world.lock(), side, is_direct) else {
+        let Some((changes, shards)) = begin_transaction(&mut world.lock(), side, is_direct) else {
             sleep(std::time::Duration::from_millis(1)).await;
             continue;
         };
@@ -158,13 +162,13 @@ pub(super) async fn run_client(world: World, is_direct: bool) {
             }
             state.open_transactions -= u64::from(!is_direct);
         };
-        think(&world).await;
+        pause_client(&world).await;
 
         // A server logs the rows when it prepares the branch. If the client then disconnects,
         // MariaDB keeps only the locks of the rows.
         let is_orphaned = {
             let mut state = world.lock();
-            for (shard, item) in versions(&changes, side) {
+            for (shard, item) in row_versions(&changes, side) {
                 state.servers[side][shard].log.push([item.id, item.owner]);
             }
             let is_orphaned = state.has_fault(10);
@@ -173,11 +177,11 @@ pub(super) async fn run_client(world: World, is_direct: bool) {
             }
             is_orphaned
         };
-        think(&world).await;
+        pause_client(&world).await;
 
         let mut state = world.lock();
         let commits = state.below(5) != 0;
-        finish(&mut state, side, &changes, commits);
+        finish_transaction(&mut state, side, &changes, commits);
         if !is_orphaned {
             release_tables(&mut state);
         }

@@ -16,12 +16,12 @@ use crate::moves::{
 const READ_ENTRIES: usize = 16;
 const LONG_PAUSE: Duration = Duration::from_secs(4);
 
-fn lost(what: &str) -> MoveError {
+fn loss_error(what: &str) -> MoveError {
     MoveError::Refused(format!("lost {what}"))
 }
 
 /// Lets time pass, and injects the faults that can precede or follow the effect of an operation.
-async fn travel(world: &World) -> Result<(), MoveError> {
+async fn delay_message(world: &World) -> Result<(), MoveError> {
     let (delay, is_lost) = {
         let mut state = world.lock();
         let operation = state.switch_operations;
@@ -51,20 +51,20 @@ async fn travel(world: &World) -> Result<(), MoveError> {
     // A process that stands still does not reach its timeouts either.
     freeze(delay).await;
     if is_lost {
-        Err(lost("a message"))
+        Err(loss_error("a message"))
     } else {
         Ok(())
     }
 }
 
 /// Runs an operation between the journeys of its request and its response.
-async fn exchange<T>(
+async fn round_trip<T>(
     world: &World,
     operation: impl FnOnce(&mut State) -> Result<T, MoveError>,
 ) -> Result<T, MoveError> {
-    travel(world).await?;
+    delay_message(world).await?;
     let outcome = operation(&mut world.lock());
-    travel(world).await?;
+    delay_message(world).await?;
     outcome
 }
 
@@ -82,10 +82,10 @@ impl Connection {
         &self,
         operation: impl FnOnce(&mut Server, Option<SeededBug>) -> Result<T, MoveError>,
     ) -> Result<T, MoveError> {
-        exchange(&self.world, |state| {
+        round_trip(&self.world, |state| {
             let server = &mut state.servers[self.side][self.index];
             if server.connection != self.number {
-                return Err(lost("the connection"));
+                return Err(loss_error("the connection"));
             }
             operation(server, state.bug)
         })
@@ -124,7 +124,7 @@ fn require_table(server: &Server, name: &str) -> Result<(), MoveError> {
     }
 }
 
-fn position(server: &Server, offset: usize) -> LogPosition {
+fn log_position(server: &Server, offset: usize) -> LogPosition {
     LogPosition {
         server: server.identity.to_string(),
         file: String::new(),
@@ -134,7 +134,7 @@ fn position(server: &Server, offset: usize) -> LogPosition {
 
 impl Shard for Connection {
     async fn log_end(&mut self) -> Result<LogPosition, MoveError> {
-        self.run(|server, _| Ok(position(server, server.log.len())))
+        self.run(|server, _| Ok(log_position(server, server.log.len())))
             .await
     }
 
@@ -159,7 +159,7 @@ impl Shard for Connection {
             }
             Ok(Changes {
                 keys: server.log[start..end].iter().map(to_key).collect(),
-                resume_at: position(server, end),
+                resume_at: log_position(server, end),
                 is_complete: end as u64 == until.offset,
             })
         });
@@ -298,7 +298,7 @@ pub(super) struct Term {
 
 impl Term {
     async fn in_term(&self, operation: impl FnOnce(&mut State)) -> Result<(), MoveError> {
-        exchange(&self.world, |state| {
+        round_trip(&self.world, |state| {
             if (state.term, state.record.run) != (self.number, self.run) {
                 return Err(MoveError::Replaced);
             }
@@ -314,7 +314,7 @@ impl Environment for Term {
 
     async fn connect(&self, side: Side, shard: &str) -> Result<Connection, MoveError> {
         let index: usize = shard["ds_".len()..].parse().unwrap();
-        exchange(&self.world, |state| {
+        round_trip(&self.world, |state| {
             let server = &mut state.servers[side][index];
             server.connection += u64::from(state.bug != Some(SeededBug::KeepsFormerConnections));
             Ok(Connection {

@@ -15,7 +15,8 @@ use world::{Faults, SeededBug};
 
 #[test]
 fn no_row_is_lost_doubled_or_changed_under_faults() {
-    let (mut switches, mut failed_switches) = (0, 0);
+    let mut switches = 0;
+    let mut failed_switches = 0;
     for seed in diwan_sim_cluster::seed_range(1..1 + diwan_sim_cluster::sample_size(50)) {
         let report = run_seed(seed, Faults::Random, None)
             .unwrap_or_else(|violation| panic!("SEEDS={seed}..{}: {violation}", seed + 1));

@@ -90,7 +90,17 @@ async fn run_term(term: &Term) -> Result<(), MoveError> {
             state.switch_operations = (state.report.attempts == 1).then_some(0);
             state.below(u64::MAX)
         };
-        let outcome = mover.switch(term, PAUSE_MAX, run).await;
+        let interrupted_after = {
+            let mut state = world.lock();
+            if state.has_fault(10) {
+                state.delay(300)
+            } else {
+                RECOVERY_PERIOD
+            }
+        };
+        let outcome = mover
+            .switch(term, PAUSE_MAX, run, sleep(interrupted_after))
+            .await;
         world.lock().switch_operations = None;
         return outcome;
     }

@@ -276,7 +276,8 @@ impl State {
             expected.retain(|_, item| item.shard(side) == index);
             let rows = &self.servers[side][index].data.rows;
             if let Some(id) = (0..IDS).find(|id| rows.get(id) != expected.get(id)) {
-                let (found, expected) = (rows.get(&id), expected.get(&id));
+                let found = rows.get(&id);
+                let expected = expected.get(&id);
                 self.fail(format!(
                     "{moment}, {side:?} shard {index} has {found:?} for {expected:?}"
                 ));
