@@ -1,6 +1,7 @@
 //! The replacement of copies with the current rows, and the keys for which that must be repeated.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem::discriminant;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,8 +22,10 @@ const DEFERRED_KEYS_MAX: usize = 100_000;
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Time after which the mover queues for the lock of a row that is never free.
 const STARVATION: Duration = Duration::from_millis(500);
-/// Time after which a duplicate is reported. Before that, a later change usually removes it.
-const LASTING: Duration = Duration::from_secs(2);
+/// Time after which a duplicate is reported. Before that, the other row's change usually removes it.
+const DUPLICATE_TIME: Duration = Duration::from_secs(2);
+/// Number of attempts that must also have failed. On a slow server, one attempt can take that long.
+const DUPLICATE_ATTEMPTS: u32 = 5;
 
 /// The reason why a row has no current copy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,8 +59,22 @@ impl Obstacle {
 
 struct Deferral {
     obstacle: Obstacle,
+    /// The first of the consecutive attempts that have met this kind of obstacle.
     since: Instant,
+    attempts: u32,
     retry_at: Instant,
+}
+
+impl Deferral {
+    fn needs_operator(&self) -> bool {
+        match self.obstacle {
+            Obstacle::Locked => false,
+            Obstacle::Duplicate(_) => {
+                self.since.elapsed() >= DUPLICATE_TIME && self.attempts >= DUPLICATE_ATTEMPTS
+            }
+            _ => true,
+        }
+    }
 }
 
 /// The keys whose rows must be copied again.
@@ -91,11 +108,16 @@ impl DeferredKeys {
 
     fn add(&mut self, key: Key, obstacle: Obstacle) {
         let now = Instant::now();
-        let since = self.0.get(&key).map_or(now, |deferral| deferral.since);
+        let is_same =
+            |former: &&Deferral| discriminant(&former.obstacle) == discriminant(&obstacle);
+        let former = self.0.get(&key).filter(is_same);
+        let since = former.map_or(now, |former| former.since);
+        let attempts = former.map_or(1, |former| former.attempts.saturating_add(1));
         let retry_at = now + ((now - since) / 2).min(RETRY_DELAY_MAX);
         let deferral = Deferral {
             obstacle,
             since,
+            attempts,
             retry_at,
         };
         self.0.insert(key, deferral);
@@ -136,10 +158,8 @@ impl DeferredKeys {
         let mut counts = BTreeMap::<_, usize>::new();
         let mut examples = Vec::new();
         for (key, deferral) in &self.0 {
-            match deferral.obstacle {
-                Obstacle::Locked => continue,
-                Obstacle::Duplicate(_) if deferral.since.elapsed() < LASTING => continue,
-                _ => {}
+            if !deferral.needs_operator() {
+                continue;
             }
 
             let summary = deferral.obstacle.summary();
@@ -405,5 +425,28 @@ impl<S: Shard> Mover<S> {
             });
         }
         Ok(run_all(operations).await?.concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_duplicate_needs_an_operator_only_after_several_attempts() {
+        let key = Key {
+            table: 0,
+            node: 0,
+            values: Vec::new(),
+        };
+        let mut deferred = DeferredKeys::new(vec![key.clone()]);
+        for attempt in 1..=DUPLICATE_ATTEMPTS {
+            deferred.add(key.clone(), Obstacle::Duplicate(String::new()));
+            tokio::time::sleep(2 * DUPLICATE_TIME).await;
+            assert_eq!(
+                deferred.0[&key].needs_operator(),
+                attempt == DUPLICATE_ATTEMPTS
+            );
+        }
     }
 }
