@@ -106,6 +106,8 @@ fn every_http_route_in_the_source_is_in_the_table() {
     }
     // The admin port of `diwan db` is not a port of a node.
     files.retain(|(file, _)| !file.ends_with("proxy/db/src/admin.rs"));
+    // Its `Router` routes rows to shards.
+    files.retain(|(file, _)| !file.ends_with("proxy/db/src/moves/table.rs"));
     // `the_routes_of_xxl_job_need_a_login` covers these routes, which have their own permissions.
     files.retain(|(file, _)| !file.ends_with("xxl_web/mod.rs"));
     // `a_token_acts_only_for_its_own_application` covers the job API of XXL-JOB 3.5.
