@@ -109,12 +109,13 @@ impl Supervisor {
         let version = live.applied.lock().await.version.clone();
         let is_due =
             self.next_attempt <= Instant::now() || version.configuration != self.configuration;
-        let (Some(logs), Some(mover)) = (&live.options.logs, version.mover) else {
-            return is_due;
+        let other_mover = version
+            .mover
+            .filter(|mover| mover.proxy_id != live.proxy_id());
+        let (Some(logs), Some(mover)) = (&live.options.logs, other_mover) else {
+            // The applied version can be older than a successor's term.
+            return is_due && !live.has_other_mover().await;
         };
-        if mover.proxy_id == live.proxy_id() {
-            return is_due;
-        }
 
         *live.moves.status.lock() = None;
         self.problem = None;
