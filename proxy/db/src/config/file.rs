@@ -269,7 +269,7 @@ pub(crate) fn replace_definition(
     Ok(())
 }
 
-/// Returns a text that differs between two settings if they can store a database's rows
+/// Returns a string that differs between two settings if they can store a database's rows
 /// differently. The addresses, the replicas and the masks are not part of it.
 pub(crate) fn routing_rules(settings: &Settings, database: &str) -> String {
     let mut databases = settings.databases.iter();

@@ -58,7 +58,7 @@ fn string_length(text: &[u8]) -> usize {
     length.min(text.len())
 }
 
-/// Returns the path and the SQL literal of each such number in a text that MySQL has printed.
+/// Returns the path and the SQL literal of each such number in JSON that MySQL has printed.
 pub(super) fn inexact_numbers(json: &[u8]) -> Vec<(Vec<u8>, String)> {
     let mut numbers = Vec::new();
     let mut steps = Vec::new();
