@@ -1,6 +1,6 @@
 """Finds the differences between observations, and looks them up in the table of intended differences.
 
-The table, with the reasons, is in docs/guides/mq.md. Each row of rocketmq/observed/differences.tsv assigns observations
+The table, with the reasons, is in docs/reference/mq.md. Each row of rocketmq/observed/differences.tsv assigns observations
 to one of its features. The rows of this check have the scenario `fields:PATTERN`, and `*` in their columns matches any text.
 """
 
@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 ASSIGNMENTS = Path(__file__).parents[1] / "rocketmq/observed/differences.tsv"
-GUIDE = Path(__file__).parents[2] / "docs/guides/mq.md"
+REFERENCE = Path(__file__).parents[2] / "docs/reference/mq.md"
 ABSENT = "<absent>"
 
 
@@ -79,11 +79,11 @@ def _is_same_kind(first: Any, second: Any) -> bool:
 
 
 def read_assignments() -> list[Assignment]:
-    """Raises an AssertionError if a row names a feature for which the guide gives no reason."""
+    """Raises an AssertionError if a row names a feature for which the reference gives no reason."""
     assignments = [Assignment(*line.split("\t")) for line in ASSIGNMENTS.read_text().splitlines()[1:]]
 
-    section = GUIDE.read_text().partition("\n## Differences from RocketMQ\n")[2].partition("\n## ")[0]
+    section = REFERENCE.read_text().partition("\n## Differences from RocketMQ\n")[2].partition("\n## ")[0]
     features = re.findall(r"^\| (.+?) \| .+ \| .+ \|$", section, re.MULTILINE)
     if missing := sorted({assignment.feature for assignment in assignments} - set(features)):
-        raise AssertionError(f"WRONG: {ASSIGNMENTS.name} names features that the table of differences in {GUIDE.name} lacks: {missing}")
+        raise AssertionError(f"WRONG: {ASSIGNMENTS.name} names features that the table of differences in {REFERENCE.name} lacks: {missing}")
     return assignments

@@ -5,7 +5,7 @@
     compare.py check DIWAN [SCENARIO...]                compares the observations of a Diwan binary with the tables
 
 Diwan must behave as RocketMQ 5.5.0 does. observed/differences.tsv lists each exception with Diwan's result, and names
-the row of the table in docs/guides/mq.md that gives the reason.
+the row of the table in docs/reference/mq.md that gives the reason.
 """
 
 import argparse
