@@ -7,7 +7,7 @@ from pathlib import Path
 
 from .trial import Observations
 
-PAGE = Path(__file__).parents[2] / "docs/guides/xxl-job-fields.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/xxl-job-fields.md"
 
 
 @dataclass(frozen=True)
