@@ -1,4 +1,4 @@
-"""An HTTP bank and a payment provider that follow the participants' contract in docs/guides/saga.md.
+"""An HTTP bank and a payment provider that follow the participants' contract in docs/guides/saga-participants.md.
 
 They know a request only by its `Idempotency-Key`, so they book a saga that runs twice a second time.
 """
