@@ -16,7 +16,7 @@ from .node import Node
 from .scenario import Scenario
 from .workloads.messages import SEGMENT_FILL_MIB
 
-# The exit codes of docs/operations/server.md with which a node rejects its data directory.
+# The exit codes of docs/operations/troubleshooting.md with which a node rejects its data directory.
 REJECTED_DIRECTORY_CODES = {4, 5, 6, 7}
 TELEMETRY_DIRECTORIES = ("metrics", "observe")
 ZIPKIN_PORT = 9411
