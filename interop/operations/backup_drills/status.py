@@ -1,4 +1,4 @@
-"""Reads what the nodes report about their backups, as docs/operations/backup.md describes it."""
+"""Reads what the nodes report about their backups, as docs/reference/backup.md describes it."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
