@@ -1,4 +1,4 @@
-"""The promises of docs/guides/lanes.md and docs/guides/drain.md: the instances that each kind of call reaches."""
+"""The promises of docs/reference/lanes.md and docs/guides/drain.md: the instances that each kind of call reaches."""
 
 from dataclasses import dataclass, field
 from typing import Literal

@@ -30,7 +30,7 @@ final class Signed {
         secret = Options.required(options, "secret");
     }
 
-    /** Signs as docs/guides/registry.md says. */
+    /** Signs as docs/reference/registry.md says. */
     private record Signer(String key, String secret) implements AuthManager {
         @Override
         public Map<String, String> getAuthContent(BaseRegister register) {
