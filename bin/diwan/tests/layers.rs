@@ -1,9 +1,11 @@
-//! Checks the layer rule of ARCHITECTURE.md against `cargo metadata`.
+//! Checks the layers of ARCHITECTURE.md: those of the crates, and those of the modules of `node`.
 
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+
+use crate::docs::{files_with_extension, repository_root};
 
 /// The top-level directories that each layer may depend on, in addition to its own.
 const LAYERS: [(&str, &[&str]); 12] = [
@@ -43,6 +45,22 @@ const LIBRARY_LAYERS: [&str; 8] = [
 
 /// Crates that may use one more layer, but only behind a feature.
 const EXCEPTIONS: [(&str, &str); 2] = [("app/diwan", "storage"), ("service/saga", "app")];
+
+/// The modules of `node`. Each may use only those before it.
+const NODE_MODULES: [&str; 12] = [
+    "error",
+    "roles",
+    "settings",
+    "telemetry",
+    "logs",
+    "cluster",
+    "access",
+    "ports",
+    "backup",
+    "admin",
+    "console",
+    "run",
+];
 
 fn layer_of(directory: &str) -> &str {
     directory.split('/').next().unwrap()
@@ -138,4 +156,49 @@ fn upward_and_sideways_dependencies_are_rejected() {
     ] {
         assert!(!is_allowed(from, to, is_optional), "{from} -> {to}");
     }
+}
+
+/// Returns the first name of each path that starts at the root of the crate. `depth` is the number
+/// of modules between the file and that root.
+fn root_names_in(source: &str, depth: usize) -> Vec<&str> {
+    let product = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let roots = ["crate::".to_owned(), "super::".repeat(depth)];
+
+    let paths = roots.iter().flat_map(|root| product.split(root).skip(1));
+    Vec::from_iter(paths.map(|path| path.split([':', ';', '(', ' ']).next().unwrap()))
+}
+
+#[test]
+fn modules_of_the_node_use_only_those_below() {
+    let root = repository_root().join("node/src");
+    let rank_of = |name: &str| NODE_MODULES.iter().position(|module| *module == name);
+
+    let mut checked = 0;
+    let mut violations = Vec::new();
+    for file in files_with_extension(&root, "rs") {
+        let path = file.strip_prefix(&root).unwrap().to_str().unwrap();
+        let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
+        if module == "lib" {
+            continue;
+        }
+
+        let own_rank = rank_of(layer_of(module)).expect(path);
+        let source = std::fs::read_to_string(&file).unwrap();
+        for used in root_names_in(&source, module.split('/').count()) {
+            checked += 1;
+            // A name that the root re-exports, or a group in braces, would hide its module.
+            if rank_of(used).is_none_or(|rank| rank > own_rank) {
+                violations.push(format!("{path} uses {used}"));
+            }
+        }
+    }
+
+    assert!(checked > 100, "{checked}");
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn paths_to_the_root_are_found_in_both_forms() {
+    let source = "use crate::admin::Admin; use super::keys::all_keys; super::super::run::run();";
+    assert_eq!(root_names_in(source, 2), ["admin", "run"]);
 }

@@ -1,6 +1,7 @@
 //! A hierarchical timer wheel for timeouts that rarely fire. Inserting into or cancelling from a
 //! [`Wheel`] costs a few memory accesses, regardless of its size. It reads no clock, and the owner
-//! chooses the unit of a tick. [`Backoff`] computes the delays between retries.
+//! chooses the unit of a tick. [`Backoff`] computes the delays between retries, and
+//! [`BytePacer`] and [`LogRateLimiter`] limit rates.
 //!
 //! # Design
 //!
@@ -9,8 +10,12 @@
 //! clamping. (Varghese and Lauck, "Hashed and Hierarchical Timing Wheels", 1987.)
 
 mod backoff;
+mod log_limiter;
+mod pacer;
 
 pub use backoff::Backoff;
+pub use log_limiter::LogRateLimiter;
+pub use pacer::BytePacer;
 
 /// Number of tick bits that each level covers.
 const SLOT_BITS: u32 = 6;

@@ -6,7 +6,9 @@ use diwan_wire_admin::ApiError;
 use diwan_wire_admin::logs::{ExternalLog, ExternalLogList, ExternalSnapshot, SnapshotRequested};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 
-use super::{Admin, node_stopped_error, unknown_group_error};
+use super::state::Admin;
+use super::unknown_group_error;
+use crate::error::node_stopped_error;
 
 fn require_external_logs(admin: &Admin) -> Result<&Logs, ApiError> {
     let missing = || {

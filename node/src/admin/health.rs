@@ -12,10 +12,13 @@ use diwan_storage_runtime::{GroupMetrics, NodeMetrics};
 use diwan_wire_admin::ApiError;
 use diwan_wire_admin::node::ReadinessQuery;
 
-use super::Admin;
+use super::state::Admin;
 use crate::cluster::conflict;
 use crate::cluster::monitor::HealthReport;
-use crate::{clock, limits, metrics};
+use crate::logs::clock;
+use crate::ports::limits;
+use crate::ports::protection;
+use crate::telemetry::metrics;
 
 pub(crate) async fn check_liveness(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
     admin
@@ -234,11 +237,11 @@ async fn metrics_text(admin: &Admin, format: Format) -> Result<String, ApiError>
     let readings = Meter::global().readings();
     metrics::read_node_metrics(&metrics, connections, &readings);
     limits::read_metrics(&readings);
-    crate::login::read_metrics(&readings);
-    admin.transport.read_metrics(&readings);
+    metrics::logins::read_login_metrics(&readings);
+    protection::read_metrics(&admin.transport, &readings);
     admin.monitor.read_metrics(&readings);
     admin.pages.read_metrics(&readings);
-    super::rollout::read_lane_metrics(admin, &readings);
+    super::rollout::read_lane_metrics(&admin.rollouts, &readings);
 
     readings.add(
         "diwan_audit_uncollected_total",

@@ -5,8 +5,8 @@ use diwan_wire_admin::ApiError;
 use diwan_wire_admin::node::{LogLevel, LogLevelQuery};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 
-use super::Admin;
-use crate::logging;
+use super::state::Admin;
+use crate::telemetry::logging;
 
 pub(super) async fn show_log_level(_: Admin, _: ApiRequest) -> Reply<LogLevel> {
     let filter = logging::active_filter();

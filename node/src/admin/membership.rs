@@ -20,7 +20,7 @@ pub(super) async fn change_membership(
     call: ApiRequest,
 ) -> Result<Response, ApiError> {
     let reader = RouteReader::new(routes, &call)?;
-    crate::dev::reject_membership_change(&reader.admin)?;
+    crate::admin::dev::reject_membership_change(&reader.admin)?;
     if let Some(logs) = &reader.admin.logs {
         return Err(conflict_error(format!(
             "the logs are in {}, so membership changes do not apply: add a node by starting \

@@ -13,10 +13,11 @@ use diwan_wire_admin::node::{CertificateExpiry, NodeDetails, NodeList, Setting, 
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use tokio::task::JoinSet;
 
-use super::Admin;
+use super::state::Admin;
+use crate::backup;
 use crate::settings::Settings;
 use crate::settings::help::{self, Effective};
-use crate::{backup, certificate};
+use crate::settings::read_expiry_time;
 
 /// Class name of the request for a node's details. Nodes of earlier releases reject it.
 const NODE_DETAILS_CLASS: &str = "diwan.NodeDetails";
@@ -88,8 +89,7 @@ impl ProcessInfo {
             .iter()
             .filter(|setting| CERTIFICATE_KEYS.contains(&&*setting.key));
         let certificates = files.filter_map(|setting| {
-            let expiry_s =
-                u64::try_from(certificate::read_expiry_time(setting.value.as_ref())?).ok()?;
+            let expiry_s = u64::try_from(read_expiry_time(setting.value.as_ref())?).ok()?;
             Some(CertificateExpiry {
                 key: setting.key.clone(),
                 expires_ms: expiry_s.saturating_mul(1_000),

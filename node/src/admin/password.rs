@@ -1,16 +1,15 @@
 //! `POST /password`: lets a user change their own password.
 
 use axum::Json;
+use diwan_core_auth::Authenticator;
 use diwan_core_auth::{AuthError, Principal, UserChange, hash_password};
 use diwan_service_config::api::PASSWORD_BYTES_MIN;
 use diwan_wire_admin::node::ChangePassword;
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason};
 
-use super::Admin;
-
 /// Changes the caller's own password, after checking the current one.
-pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+pub(super) async fn change_password(users: Authenticator, call: ApiRequest) -> Reply<Empty> {
     let caller = call.extension::<Principal>()?;
     // The name of a user from an identity provider may equal that of a stored user.
     let Some(name) = caller.name().filter(|name| caller.is_stored_user(name)) else {
@@ -31,7 +30,7 @@ pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Emp
         return Err(error.with_reason(Reason::WeakPassword, &[("length_min", &PASSWORD_BYTES_MIN)]));
     }
 
-    match admin.users.log_in(name, &old_password).await {
+    match users.log_in(name, &old_password).await {
         Ok(_) => {}
         Err(error @ AuthError::Unavailable) => return Err(ApiError::unavailable(error)),
         // Status 401 would tell the console that the session has ended.
@@ -47,8 +46,7 @@ pub(super) async fn change_password(admin: Admin, call: ApiRequest) -> Reply<Emp
         name: name.to_owned(),
         password: password.map_err(ApiError::internal)?,
     };
-    admin
-        .users
+    users
         .store()
         .await
         .change(change)

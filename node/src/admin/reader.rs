@@ -14,7 +14,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use tower::ServiceExt as _;
 
-use super::Admin;
+use super::role_state::RoleState;
+use super::state::Admin;
 
 /// Maximum wait for one route. It is longer than a role's wait for a missing leader.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,29 +37,25 @@ pub(super) fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-pub(super) fn has_role(admin: &Admin, name: &str) -> bool {
-    let mut roles = admin.roles.iter();
-    roles.any(|state| state.role.name == name && state.required_logs.is_some())
+pub(super) fn has_role(roles: &[RoleState], name: &str) -> bool {
+    roles
+        .iter()
+        .any(|state| state.role.name == name && state.required_logs.is_some())
 }
 
 /// Requests a path of `role` for the node itself, without a permission check.
 pub(super) async fn read_role_route<T: DeserializeOwned>(
-    admin: &Admin,
+    roles: &[RoleState],
     role: &str,
     path: &str,
 ) -> Result<T, ApiError> {
-    let state = admin.roles.iter().find(|state| state.role.name == role);
+    let state = roles.iter().find(|state| state.role.name == role);
     let running = state.and_then(|state| state.running.get());
     let disabled_error =
         || ApiError::unavailable(format!("the role {role} is disabled or still starting"));
 
-    let reader = RouteReader {
-        routes: running.ok_or_else(disabled_error)?.routes(),
-        admin: admin.clone(),
-        caller: Principal::unrestricted(),
-        warnings: Mutex::default(),
-    };
-    reader.request(role, path).await
+    let routes = running.ok_or_else(disabled_error)?.routes();
+    request_json(routes, Principal::unrestricted(), path, &|_| {}).await
 }
 
 impl RouteReader {
@@ -94,7 +91,7 @@ impl RouteReader {
     }
 
     pub(super) fn has_role(&self, name: &str) -> bool {
-        has_role(&self.admin, name)
+        has_role(&self.admin.roles, name)
     }
 
     /// Requests a path of `role`, and returns its error if it fails.
@@ -103,32 +100,8 @@ impl RouteReader {
         role: &str,
         path: &str,
     ) -> Result<T, ApiError> {
-        let request = Request::get(path)
-            .extension(self.caller.clone())
-            .body(Body::empty());
-        let Ok(response) = self
-            .routes
-            .clone()
-            .oneshot(request.map_err(ApiError::invalid)?)
-            .await;
-
-        let (head, body) = response.into_parts();
-        let body = to_bytes(body, RESPONSE_BYTES_MAX)
-            .await
-            .map_err(ApiError::internal)?;
-
-        if !head.status.is_success() {
-            let error = serde_json::from_slice::<ApiError>(&body);
-            return Err(ApiError::with_status(
-                head.status,
-                error.map(|error| error.message).unwrap_or_default(),
-            ));
-        }
-
-        if let Some(Ok(reason)) = head.headers.get(STALE_HEADER).map(|reason| reason.to_str()) {
-            self.add_warning(role, reason);
-        }
-        serde_json::from_slice(&body).map_err(ApiError::internal)
+        let on_stale = |reason: &str| self.add_warning(role, reason);
+        request_json(self.routes.clone(), self.caller.clone(), path, &on_stale).await
     }
 
     fn add_warning(&self, role: &str, reason: &str) {
@@ -139,4 +112,33 @@ impl RouteReader {
     pub(super) fn into_warnings(self) -> Vec<String> {
         Vec::from_iter(self.warnings.into_inner())
     }
+}
+
+/// Requests `path` from `routes`. `on_stale` receives the reason if the response may be outdated.
+async fn request_json<T: DeserializeOwned>(
+    routes: Router,
+    caller: Principal,
+    path: &str,
+    on_stale: &(dyn Fn(&str) + Sync),
+) -> Result<T, ApiError> {
+    let request = Request::get(path).extension(caller).body(Body::empty());
+    let Ok(response) = routes.oneshot(request.map_err(ApiError::invalid)?).await;
+
+    let (head, body) = response.into_parts();
+    let body = to_bytes(body, RESPONSE_BYTES_MAX)
+        .await
+        .map_err(ApiError::internal)?;
+
+    if !head.status.is_success() {
+        let error = serde_json::from_slice::<ApiError>(&body);
+        return Err(ApiError::with_status(
+            head.status,
+            error.map(|error| error.message).unwrap_or_default(),
+        ));
+    }
+
+    if let Some(Ok(reason)) = head.headers.get(STALE_HEADER).map(|reason| reason.to_str()) {
+        on_stale(reason);
+    }
+    serde_json::from_slice(&body).map_err(ApiError::internal)
 }

@@ -4,7 +4,8 @@ use axum::Json;
 use diwan_wire_admin::node::{NodeStatus, RoleStatus};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 
-use super::{Admin, cluster_status, health};
+use super::state::Admin;
+use super::{cluster_status, health};
 
 /// Summarizes this node for `diwan status`: its readiness, all problems, and the state and the
 /// addresses of each role.

@@ -12,8 +12,9 @@ use diwan_wire_admin::server::ApiRequest;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::{Admin, node_stopped_error};
-use crate::meta;
+use super::state::Admin;
+use crate::error::node_stopped_error;
+use crate::logs::meta;
 
 /// A read waits until this node has caught up, which a node with a full disk never does.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::throttle::BackupThrottle;
 use super::{BUFFERED_CHUNKS_MAX, BackupSources, CHUNK_BYTES, record_completion};
-use crate::admin::node_stopped_error;
+use crate::error::node_stopped_error;
 
 /// Time for the client to receive the reason for a failure, before its connection is aborted.
 const ABORT_DELAY: Duration = Duration::from_secs(1);

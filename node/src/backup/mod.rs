@@ -17,7 +17,7 @@ use diwan_storage_backup::{Head, Source};
 use diwan_storage_runtime::{NodeClock, NodeHandle};
 use parking_lot::Mutex;
 
-use crate::audit::AuditStore;
+use crate::access::audit::AuditStore;
 use crate::settings::restored::TIER_KEY;
 
 /// Size of the chunks in which a backup is passed to its receiver.

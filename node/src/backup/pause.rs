@@ -17,7 +17,7 @@ use diwan_storage_log::Event;
 use diwan_storage_runtime::{NodeHandle, ProposeError};
 use parking_lot::Mutex;
 
-use crate::meta::{self, PutError, Registers};
+use crate::logs::meta::{self, PutError, Registers};
 
 /// The key whose value is the name of the cluster that was resumed. A copy of a resumed copy has
 /// the key too, but another name.

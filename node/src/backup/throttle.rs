@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use diwan_core_timer::BytePacer;
 use diwan_storage_runtime::NodeHandle;
 use tokio::runtime::Handle;
 
@@ -11,7 +12,7 @@ const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const BUSY_ENTRIES: u64 = 10;
 /// Read rate of a backup while the node is busy, in bytes per second. The limit leaves disk and CPU
 /// capacity for clients.
-const BUSY_BYTES_PER_S: f64 = 32e6;
+const BUSY_BYTES_PER_S: u64 = 32_000_000;
 
 /// Throttles a backup while the node is serving clients.
 pub(super) struct BackupThrottle {
@@ -20,6 +21,7 @@ pub(super) struct BackupThrottle {
     checked_at: Instant,
     entries: u64,
     is_busy: bool,
+    pacer: BytePacer,
 }
 
 impl BackupThrottle {
@@ -30,6 +32,7 @@ impl BackupThrottle {
             checked_at: Instant::now(),
             entries: u64::MAX,
             is_busy: false,
+            pacer: BytePacer::new(BUSY_BYTES_PER_S),
         }
     }
 
@@ -46,7 +49,7 @@ impl BackupThrottle {
         }
 
         if self.is_busy {
-            std::thread::sleep(Duration::from_secs_f64(bytes as f64 / BUSY_BYTES_PER_S));
+            std::thread::sleep(self.pacer.pause_after(bytes as u64));
         }
     }
 }

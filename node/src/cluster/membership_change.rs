@@ -3,7 +3,7 @@
 use diwan_storage_raft::PeerId;
 use diwan_wire_admin::cluster::MembershipQuery;
 
-use crate::raft_operation::Operation;
+use crate::logs::raft_operation::Operation;
 
 /// Error from parsing a request to change the membership.
 #[derive(Debug, thiserror::Error)]

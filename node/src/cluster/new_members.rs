@@ -14,7 +14,7 @@ use super::{
     GroupReport, LeaderRequest, LeaderResponse, REQUEST_TIMEOUT, RETRY_INTERVAL, RequestError,
     send_to_leader_with_retries,
 };
-use crate::raft_operation::peer_names;
+use crate::logs::raft_operation::peer_names;
 
 /// Maximum wait for a new leader. It covers the longest election timeout.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(150);

@@ -18,7 +18,7 @@ use super::{
     LeaderRequest, NO_MEMBER, REQUEST_TIMEOUT, RETRY_INTERVAL, RequestError, probe_nodes,
     send_to_leader_with_retries,
 };
-use crate::raft_operation::peer_names;
+use crate::logs::raft_operation::peer_names;
 
 /// Maximum wait for the standbys to report that they are current.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);

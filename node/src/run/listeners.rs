@@ -3,12 +3,15 @@
 use diwan_core_net::{Binding, Listener};
 use tokio::net::TcpListener;
 
-use super::{ServeError, io_error};
-use crate::admin::{self, Admin};
-use crate::console_link::ConsoleLink;
-use crate::console_port::{self, TlsListener};
-use crate::ports;
-use crate::probe::{self, ProbeAccess};
+use crate::admin;
+use crate::admin::probe;
+use crate::admin::state::Admin;
+use crate::console::{self, TlsListener};
+use crate::error::{ServeError, io_error};
+use crate::ports::conflicts;
+use crate::ports::console_link::ConsoleLink;
+use crate::ports::protection;
+use crate::settings::ProbeAccess;
 use crate::settings::Settings;
 
 /// The node's own ports, which are bound but not served yet.
@@ -22,12 +25,12 @@ pub(super) struct NodeListeners {
 impl NodeListeners {
     /// Binds the ports. Also returns the link that other ports give out for the console.
     pub(super) async fn bind(settings: &mut Settings) -> Result<(Self, ConsoleLink), ServeError> {
-        let admin = ports::bind_admin_port(settings)?;
+        let admin = conflicts::bind_admin_port(settings)?;
         let admin = TcpListener::from_std(admin).map_err(io_error("admin API"))?;
 
         // The admin API and the console have accept loops of their own.
         let transport = settings.transport.clone();
-        transport.start();
+        protection::start_protection(&transport);
         let mut bindings = vec![transport.policy("admin").register(settings.admin)];
         if let Some(console) = &settings.console {
             bindings.push(transport.policy("console.listen").register(console.address));
@@ -46,7 +49,7 @@ impl NodeListeners {
         let console_link = ConsoleLink::new(settings);
         let console = match settings.console.take() {
             None => None,
-            Some(port) => Some(port.bind(&transport.policy("console.listen")).await?),
+            Some(port) => Some(TlsListener::bind(port, &transport.policy("console.listen")).await?),
         };
 
         let listeners = Self {
@@ -60,9 +63,14 @@ impl NodeListeners {
 
     /// Starts to accept connections. The ports are listed as open while the result is kept.
     pub(super) fn serve(self, admin: &Admin) -> Vec<Binding> {
-        diwan_core_cold::spawn(admin::serve_loopback_port(self.admin, admin.clone()));
+        let routes = || admin::router(admin.clone(), console::file_routes());
+        diwan_core_cold::spawn(admin::serve_loopback_port(self.admin, routes()));
         if let Some(listener) = self.console {
-            diwan_core_cold::spawn(console_port::serve_console(listener, admin.clone()));
+            diwan_core_cold::spawn(console::serve_console(
+                listener,
+                routes(),
+                admin.users.clone(),
+            ));
         }
         if let Some((listener, access)) = self.probe {
             diwan_core_cold::spawn(probe::serve_probe_port(listener, admin.clone(), access));

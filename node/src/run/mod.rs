@@ -1,11 +1,14 @@
 //! Starts a node, and stops it on a signal or a failure.
 
-mod error;
+mod dev;
 mod listeners;
+mod origin;
 mod replication;
 mod roles;
+pub mod service_manager;
 mod services;
 mod shutdown;
+mod start_banner;
 
 use std::io::IsTerminal as _;
 use std::sync::Arc;
@@ -15,12 +18,15 @@ use diwan_storage_runtime::{DirectoryError, StartError};
 use tokio::sync::oneshot;
 
 use crate::admin::nodes::ProcessInfo;
-use crate::dev::DevNode;
+use crate::cluster;
+use crate::error::{ServeError, io_error};
+use crate::ports::{conflicts, limits};
+use crate::roles::all_logs;
+use crate::run::dev::DevNode;
+use crate::run::start_banner::StartBanner;
+use crate::settings::Overrides;
 use crate::settings::{Settings, help};
-use crate::start_banner::StartBanner;
-use crate::{ConfigError, Overrides, all_logs, cluster, limits, ports};
-pub use error::ServeError;
-pub(crate) use error::io_error;
+use diwan_service_role::settings::ConfigError;
 use listeners::NodeListeners;
 use roles::PreparedRoles;
 use services::LocalState;
@@ -39,14 +45,14 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     } else {
         &settings.log.level
     };
-    crate::logging::init(level, settings.log.format)
+    crate::telemetry::logging::init(level, settings.log.format)
         .map_err(|error| ServeError::Config(ConfigError(format!("log.level: {error}"))))?;
     if !settings.restored.is_empty() {
         tracing::warn!(keys = ?settings.restored, "using settings from the restored backup; add them to the settings of all members");
     }
 
     limits::apply_limits(&settings.limits);
-    ports::check_own_address(&settings)?;
+    conflicts::check_own_address(&settings)?;
     rename_single_node(&settings, arguments.rename)?;
 
     let dev_options = arguments.dev.as_ref();
@@ -109,7 +115,7 @@ async fn run_node(
     // Everything that can reject the start comes before the logs are opened.
     let (listeners, console_link) = NodeListeners::bind(&mut settings).await?;
     reject_duplicate_node(&settings).await?;
-    let ports_in_use = ports::disable_roles_with_ports_in_use(&mut settings);
+    let ports_in_use = conflicts::disable_roles_with_ports_in_use(&mut settings);
     banner.add_ports(&settings);
     log_restricted_roles(&settings);
 

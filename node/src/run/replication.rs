@@ -5,12 +5,14 @@ use diwan_storage_external_runtime::Logs;
 use diwan_storage_raft::PeerId;
 use diwan_storage_runtime::{GroupOptions, NodeClock, NodeHandle, NodeOptions, StartError};
 
-use super::ServeError;
 use super::services::LocalState;
 use crate::backup::machine::{ControlledMachine, MachineControls};
-use crate::meta::MetaStateMachine;
+use crate::error::ServeError;
+use crate::logs::external_store;
+use crate::logs::meta::MetaStateMachine;
+use crate::roles::after_restore;
 use crate::settings::Settings;
-use crate::{after_restore, engine, security};
+use crate::settings::node_security;
 
 /// The running logs of a node.
 pub(super) struct Replication {
@@ -37,7 +39,7 @@ pub(super) async fn start_replication(
 
     let members = Vec::from_iter(settings.initial.peers.iter().map(PeerId::to_string));
     let node = start_node(settings, local.clock.clone(), Vec::new())?;
-    let logs = engine::start_external_logs(
+    let logs = external_store::start_external_logs(
         &node,
         &settings.node,
         members.clone(),
@@ -115,7 +117,7 @@ fn start_node(
     clock: NodeClock,
     groups: Vec<GroupOptions>,
 ) -> Result<NodeHandle, StartError> {
-    let members_only = security::bypasses_login(settings);
+    let members_only = node_security::bypasses_login(settings);
     if members_only {
         tracing::warn!(
             "a login is configured, but the node port has neither a token nor mutual TLS. It serves only loopback, members and raft.jraft addresses, and any process on those hosts can bypass the login. Set cluster.token_file"
@@ -134,7 +136,7 @@ fn start_node(
     let mut options = NodeOptions::new(settings.node.clone(), settings.data.clone());
     options.members_only = members_only;
     options.entries_thread = true;
-    options.snapshot_repair_timeout = Some(crate::repair::SNAPSHOT_TIMEOUT);
+    options.snapshot_repair_timeout = Some(crate::logs::repair::SNAPSHOT_TIMEOUT);
     options.listen = settings.listen;
     options.clock = clock;
     options.token = settings.security.token.clone();

@@ -7,13 +7,14 @@ use diwan_service_config::role::{ROLE as CONFIG_ROLE, users_only_role};
 use diwan_service_role::{LogSpec, Node, Start, Storage};
 use tokio::task::JoinSet;
 
-use super::{ServeError, io_error};
-use crate::admin::{Admin, RoleState};
-use crate::dev::DevNode;
-use crate::login;
-use crate::service_manager::notify_status;
+use super::dev::DevNode;
+use super::service_manager::notify_status;
+use super::start_banner::StartBanner;
+use crate::admin::role_state::RoleState;
+use crate::admin::state::Admin;
+use crate::error::{ServeError, io_error};
 use crate::settings::Settings;
-use crate::start_banner::StartBanner;
+use crate::settings::login;
 
 /// Maximum time to wait for all roles before the node reports that it is running.
 const START_TIMEOUT: Duration = Duration::from_secs(5);

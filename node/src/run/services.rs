@@ -6,21 +6,30 @@ use std::sync::Arc;
 use diwan_service_role::{ClusterView, Epoch, Node, Storage};
 use diwan_storage_runtime::{NodeClock, NodeHandle, Stopped};
 
+use super::origin;
 use super::replication::Replication;
-use super::{ServeError, io_error};
+use crate::access::audit::{Audit, AuditCopier, AuditStore};
+use crate::access::certificate::{self, ActiveCertificateExpiry};
+use crate::admin;
 use crate::admin::nodes::ProcessInfo;
-use crate::admin::{self, Admin, RoleState};
-use crate::audit::{Audit, AuditCopier, AuditStore};
+use crate::admin::role_state::RoleState;
+use crate::admin::rollout::{Rollouts, start_rollouts};
+use crate::admin::state::Admin;
 use crate::backup::BackupSources;
 use crate::backup::pause::{self, LeadershipGate, Pause};
-use crate::backup::scheduled::{BackupSettings, LogHold, ScheduledBackups};
-use crate::certificate::{self, ActiveCertificateExpiry};
+use crate::backup::scheduled::{LogHold, ScheduledBackups};
+use crate::cluster;
 use crate::cluster::monitor::{Enforcement, Monitor};
-use crate::console_link::ConsoleLink;
-use crate::meta::Registers;
-use crate::role_ports::RolePorts;
+use crate::error::{ServeError, io_error};
+use crate::logs::meta::Registers;
+use crate::logs::{clock, repair, role_cluster};
+use crate::ports::console_link::ConsoleLink;
+use crate::ports::role_ports::RolePorts;
 use crate::settings::Settings;
-use crate::{clock, cluster, login, origin, own_traces, repair, role_cluster};
+use crate::settings::backup::BackupSettings;
+use crate::settings::login;
+use crate::telemetry::own_traces;
+use std::sync::atomic::AtomicBool;
 
 /// The parts of a node that exist before its logs are opened.
 pub(super) struct LocalState {
@@ -167,6 +176,22 @@ pub(super) async fn start_services(
         &local.hold,
     );
 
+    let stopping = Arc::<AtomicBool>::default();
+    let rollouts = Rollouts {
+        node: node.clone(),
+        cluster: role_node.cluster.clone(),
+        monitor: monitor.clone(),
+        view: role_node.view.clone(),
+        registry: role_node.registry.clone(),
+        routing: role_node.routing.clone(),
+        roles: roles.clone(),
+        process: local.process.clone(),
+        audit: local.audit.clone(),
+        stopping: stopping.clone(),
+        has_external_logs: replication.external_logs.is_some(),
+        local: Arc::default(),
+    };
+
     let admin = Admin {
         backups,
         scheduled_backups,
@@ -175,13 +200,11 @@ pub(super) async fn start_services(
         cluster: role_node.cluster.clone(),
         monitor,
         view: role_node.view.clone(),
-        registry: role_node.registry.clone(),
-        routing: role_node.routing.clone(),
-        rollouts: Arc::default(),
+        rollouts,
         meta_group: settings.raft.group.clone(),
         registers: local.registers,
         logs: replication.external_logs,
-        stopping: Arc::default(),
+        stopping,
         roles,
         certificate,
         transport: settings.transport.clone(),
@@ -194,7 +217,7 @@ pub(super) async fn start_services(
         dev: settings.is_dev.then(Arc::default),
     };
 
-    admin::rollout::start_rollouts(&admin);
+    start_rollouts(&admin.rollouts);
     let own_metrics = admin::health::own_metrics_source(admin.clone());
     let _ = role_node.metrics.own.set(own_metrics);
     Ok(admin)

@@ -8,8 +8,9 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-use crate::admin::Admin;
-use crate::{Overrides, service_manager};
+use super::service_manager;
+use crate::admin::state::Admin;
+use crate::settings::Overrides;
 
 /// Maximum time to flush the node's own spans during shutdown.
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);

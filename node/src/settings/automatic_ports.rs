@@ -14,7 +14,7 @@ use toml::{Table, Value};
 
 use super::dotted_keys::{get_value, set_value};
 use super::settings_tables;
-use crate::transport::all_ports;
+use super::transport::all_ports;
 
 /// These ports are above the default ports and those of the demo, and below the ephemeral ports.
 const CANDIDATES: Range<u16> = 27_100..29_000;

@@ -8,6 +8,9 @@ use toml::{Table, Value};
 use super::Overrides;
 use super::dotted_keys::{get_value, set_value};
 
+/// The start of the name of a temporary directory with the data of a development node.
+pub(crate) const DIRECTORY_PREFIX: &str = "diwan-dev-";
+
 const STORED_DATA: &str = "its data is temporary";
 const CLUSTER: &str = "it never joins a cluster";
 
@@ -79,4 +82,10 @@ pub(super) fn adapt_settings(arguments: &Overrides, file: &mut Table) -> Result<
 
 fn is_in_effect(value: &Value) -> bool {
     value.as_bool() != Some(false) && !value.as_array().is_some_and(Vec::is_empty)
+}
+
+/// Returns the path of a data directory that does not exist yet.
+pub(super) fn new_data_path() -> PathBuf {
+    let name = format!("{DIRECTORY_PREFIX}{:016x}", diwan_storage_runtime::random());
+    std::env::temp_dir().join(name).join("data")
 }

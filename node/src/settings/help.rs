@@ -6,10 +6,10 @@ use std::fmt::Write as _;
 use diwan_service_role::RoleDescriptor;
 use toml::{Table, Value};
 
-use crate::ConfigError;
-use crate::ROLES;
-use crate::environment::variable_name_for;
+use super::environment::variable_name_for;
+use crate::roles::ROLES;
 use crate::settings::{Overrides, Settings, dotted_key_name, settings_tables};
+use diwan_service_role::settings::ConfigError;
 
 /// Returns the help text of a key. For a port, the text names the protocol that it serves.
 pub(crate) fn help_text(table: &str, key: &str) -> &'static str {

@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use toml::{Table, Value};
 
+use super::transport::all_ports;
 use crate::settings::settings_tables;
-use crate::transport::all_ports;
 
 /// Adds the addresses derived from `host` to `file`. Keys that are already set take precedence.
 ///

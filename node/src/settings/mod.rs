@@ -2,14 +2,26 @@
 
 mod addresses;
 mod automatic_ports;
-mod dev;
+pub(crate) mod backup;
+mod cluster_access;
+mod console;
+pub(crate) mod dev;
 mod dotted_keys;
+mod environment;
 pub mod help;
 mod host;
+mod keys;
+pub(crate) mod login;
+pub(crate) mod node_security;
+pub(crate) mod oidc;
+mod placement;
+mod probe;
 mod ranges;
 pub(crate) mod restored;
+mod role_ports;
 mod sections;
 pub(crate) mod shared;
+pub(crate) mod transport;
 
 use std::collections::BTreeSet;
 
@@ -22,23 +34,29 @@ use diwan_storage_raft::{Configuration, PeerId};
 use diwan_storage_runtime::JraftAddress;
 use toml::Table;
 
-use crate::backup::scheduled::{self, BackupSettings, KeyFileReader};
-use crate::cluster::zones::Placement;
-use crate::probe::ProbeAccess;
-use crate::security::Security;
-use crate::transport::{self, NodePorts, Transport};
-use crate::{ROLES, console_port, environment};
+use crate::roles::ROLES;
 use addresses::AddressSettings;
 use automatic_ports::ReservedPorts;
+use backup::{BackupSettings, KeyFileReader};
+pub(crate) use cluster_access::ClusterAccess;
+pub use cluster_access::security;
+pub(crate) use console::{ConsolePort, load_server_tls};
 pub use dev::{DevOptions, DirectoryLoader};
-use diwan_service_role::settings::{ConfigError, Keys, redacted_toml_error};
+use diwan_service_role::settings::{ConfigError, redacted_toml_error};
 use diwan_service_role::{AdvertisedAddresses, Role, RoleDescriptor};
-use sections::TABLES;
+use keys::{all_keys, dotted_key_name, parse_settings_file, settings_tables};
+use node_security::Security;
+pub(crate) use node_security::read_expiry_time;
+pub(crate) use placement::Placement;
+pub(crate) use probe::ProbeAccess;
+pub(crate) use role_ports::enabled_role_ports;
+pub use sections::Format;
 pub(crate) use sections::{
-    Archive, Backup, ClientSecurity, Clock, Cluster, Console, ConsoleOidc, Engine, File, Limits,
-    Log, Probe, Raft, Storage, Tls, Wal,
+    Archive, Backup, ClientSecurity, Clock, Cluster, ConsoleOidc, Engine, File, Limits, Log, Raft,
+    Storage, Tls, Wal,
 };
 use shared::SharedSettings;
+use transport::{NodePorts, Transport};
 
 /// A role with its settings, or with `None` if it is disabled.
 type ConfiguredRole = (&'static RoleDescriptor, Option<Box<dyn Role>>);
@@ -120,23 +138,9 @@ pub(crate) struct Settings {
     /// Address and access rules of the probe port.
     pub(crate) probe: Option<(SocketAddr, ProbeAccess)>,
     /// Settings of the console port for remote users.
-    pub(crate) console: Option<console_port::ConsolePort>,
+    pub(crate) console: Option<ConsolePort>,
     /// Address of the external log store, if the node uses one.
     pub(crate) external_store_address: Option<Address>,
-}
-
-/// Returns all settings tables with their keys. The first is the top level of the file, whose keys
-/// include the other tables.
-pub(crate) fn settings_tables() -> impl Iterator<Item = (&'static str, Keys)> {
-    let roles = ROLES.iter().map(|role| (role.name, role.keys));
-    TABLES.into_iter().chain(roles)
-}
-
-/// Returns every valid key with its table. A table's name is a key of the top level.
-pub(crate) fn all_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let keys =
-        settings_tables().flat_map(|(table, keys)| keys.accepted().map(move |key| (table, key)));
-    keys.chain(ROLES.iter().map(|role| ("", role.name)))
 }
 
 impl Settings {
@@ -185,7 +189,7 @@ impl Settings {
 
         let data = if arguments.dev.is_some() {
             dev::adapt_settings(arguments, &mut table)?;
-            crate::dev::new_data_path()
+            dev::new_data_path()
         } else {
             data_directory(arguments, file.data.take())
         };
@@ -266,7 +270,7 @@ impl Settings {
             file.console.certificate = file.security.certificate.clone();
             file.console.key = file.security.key.clone();
         }
-        let console = console_port::ConsolePort::from_settings(&file.console, &file.tls)?;
+        let console = ConsolePort::from_settings(&file.console, &file.tls)?;
         let access = ProbeAccess::from_settings(&file.probe)?;
         let probe = arguments
             .probe
@@ -283,7 +287,7 @@ impl Settings {
         let enabled_roles = roles.iter().filter(|(_, config)| config.is_some());
         let mut shared =
             SharedSettings::collect(&table, enabled_roles.clone().map(|(role, _)| *role));
-        shared.0.extend(scheduled::shared_settings(backup.as_ref()));
+        shared.0.extend(backup::shared_settings(backup.as_ref()));
         let enabled_roles: Vec<&str> = enabled_roles.map(|(role, _)| role.name).collect();
         let transport = Transport::new(&file.security, &table, &own_ports, &enabled_roles)?;
 
@@ -423,48 +427,6 @@ fn read_roles(
     Ok((roles, disabled_by_external_store))
 }
 
-/// Reads the cluster token and the TLS configuration from a node's settings file, for a process
-/// that is not a node.
-pub fn security(path: &Path) -> Result<Security, ConfigError> {
-    let read = || {
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigError(error.to_string()))?;
-        let (file, _) = parse_settings_file(&text)?;
-        Security::load(&file.cluster, &file.tls)
-    };
-    read().map_err(|error| ConfigError(format!("{}: {error}", path.display())))
-}
-
-/// The settings with which a process that is not a node reaches the members' node ports.
-pub(crate) struct ClusterAccess {
-    pub(crate) peers: Vec<PeerId>,
-    pub(crate) system_group: String,
-    pub(crate) security: Security,
-}
-
-impl ClusterAccess {
-    pub(crate) fn read(path: &Path) -> Result<Self, ConfigError> {
-        let error = |reason: &dyn ToString| {
-            ConfigError(format!("{}: {}", path.display(), reason.to_string()))
-        };
-        let text = std::fs::read_to_string(path).map_err(|reason| error(&reason))?;
-        let (file, _) = parse_settings_file(&text).map_err(|reason| error(&reason))?;
-        if file.peers.is_empty() {
-            return Err(error(&"peers is not set"));
-        }
-
-        let peers: Result<_, _> = file
-            .peers
-            .iter()
-            .map(|peer| peer.parse::<PeerId>())
-            .collect();
-        Ok(Self {
-            peers: peers.map_err(|reason| error(&reason))?,
-            system_group: file.raft.group,
-            security: security(path)?,
-        })
-    }
-}
-
 impl Raft {
     pub(crate) fn election_timeout(&self) -> Duration {
         Duration::from_millis(self.election_timeout_ms)
@@ -519,67 +481,6 @@ fn check_group_name(name: &str) -> Result<(), ConfigError> {
     }
     Err(ConfigError(format!(
         "raft.group = {name:?}: the name must be a letter followed by up to 99 letters, digits, - or _"
-    )))
-}
-
-/// Parses the settings file. Also returns the keys that it sets, as `table.key`.
-fn parse_settings_file(text: &str) -> Result<(File, BTreeSet<String>), ConfigError> {
-    let mut explicit_keys = BTreeSet::new();
-    let document = toml::de::DeTable::parse(text).map_err(redacted_toml_error)?;
-    check_table(text, "", document.get_ref(), &mut explicit_keys)?;
-    let file = toml::from_str(text).map_err(redacted_toml_error)?;
-    Ok((file, explicit_keys))
-}
-
-/// Returns the dotted name of a key.
-pub(crate) fn dotted_key_name(table: &str, key: &str) -> String {
-    match table {
-        "" => key.to_owned(),
-        table => format!("{table}.{key}"),
-    }
-}
-
-/// Checks the keys of a table and of the tables in it, and adds their names to `explicit_keys`.
-fn check_table(
-    text: &str,
-    table: &str,
-    content: &toml::de::DeTable<'_>,
-    explicit_keys: &mut BTreeSet<String>,
-) -> Result<(), ConfigError> {
-    for (key, value) in content {
-        check_key(text, table, key)?;
-        let name = dotted_key_name(table, key.get_ref());
-        match value.get_ref().as_table() {
-            Some(inner) if settings_tables().any(|(candidate, _)| candidate == name) => {
-                check_table(text, &name, inner, explicit_keys)?;
-            }
-            _ => drop(explicit_keys.insert(name)),
-        }
-    }
-    Ok(())
-}
-
-/// Rejects an unknown key, and suggests the most similar valid key.
-fn check_key(
-    text: &str,
-    table: &str,
-    key: &toml::Spanned<toml::de::DeString<'_>>,
-) -> Result<(), ConfigError> {
-    let name: &str = key.get_ref();
-    if all_keys().any(|candidate| candidate == (table, name)) {
-        return Ok(());
-    }
-
-    let line = text[..key.span().start].matches('\n').count() + 1;
-    // Prefer the same key in another table to a different key in this table.
-    let nearest = all_keys().min_by_key(|(key_table, key)| {
-        (strsim::damerau_levenshtein(key, name), *key_table != table)
-    });
-    let (key_table, nearest) = nearest.unwrap_or_default();
-    Err(ConfigError(format!(
-        "line {line}: unknown key `{}`; did you mean `{}`?",
-        dotted_key_name(table, name),
-        dotted_key_name(key_table, nearest)
     )))
 }
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use diwan_service_role::section;
 use diwan_service_role::settings::Keys;
+use serde::{Deserialize, Serialize};
 
-use crate::logging::Format;
-use crate::security::TlsMode;
+use super::node_security::TlsMode;
 
 section! { File {
     /// data directory for logs and snapshots; default: $STATE_DIRECTORY, or else diwan-data
@@ -295,3 +295,14 @@ pub(super) const TABLES: [(&str, Keys); 16] = [
     ("console.oidc", ConsoleOidc::KEYS),
     ("security", ClientSecurity::KEYS),
 ];
+
+/// Format of log lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Format {
+    /// Human-readable text.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}

@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn every_shared_key_is_a_setting() {
-        for role in crate::ROLES {
+        for role in crate::roles::ROLES {
             for key in role.shared {
                 assert!(role.keys.names.contains(key), "{}.{key}", role.name);
             }

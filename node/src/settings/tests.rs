@@ -1,5 +1,5 @@
+use super::Format;
 use super::*;
-use crate::logging::Format;
 
 fn read_settings(text: &str) -> Result<Settings, String> {
     let arguments = Overrides {

@@ -18,6 +18,7 @@ use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason};
 use tokio::time::{Instant, sleep};
 
+use super::Rollouts;
 use super::instances::{
     ambiguous_name_error, describe_instances, find_host, observe_host, select_instance,
 };
@@ -25,7 +26,6 @@ use super::observation::{ClusterReport, observe_cluster};
 use super::{
     ATTEMPTS_MAX, change_rules, committed_routing, contention_error, rule_error, store_rules,
 };
-use crate::admin::Admin;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum wait, cache time and warm-up.
@@ -74,12 +74,12 @@ impl<'a> Caller<'a> {
     }
 }
 
-pub(super) async fn drain_instance(admin: Admin, call: ApiRequest) -> Reply<DrainStatus> {
-    drain_as(&admin, &call, Caller::from_request(&call)?).await
+pub(super) async fn drain_instance(rollouts: Rollouts, call: ApiRequest) -> Reply<DrainStatus> {
+    drain_as(&rollouts, &call, Caller::from_request(&call)?).await
 }
 
 pub(super) async fn drain_as(
-    admin: &Admin,
+    rollouts: &Rollouts,
     call: &ApiRequest,
     caller: Caller<'_>,
 ) -> Reply<DrainStatus> {
@@ -95,32 +95,34 @@ pub(super) async fn drain_as(
         ));
     }
     if options.hold && caller.own_process.is_some() {
-        return Err(ApiError::invalid("only the admin API can hold a drain"));
+        return Err(ApiError::invalid("only the rollouts API can hold a drain"));
     }
     let deadline = options
         .wait_ms
         .map(|ms| Instant::now() + Duration::from_millis(ms));
 
     let name = InstanceName::parse(call.path_parameter("id"));
-    let (drain, observation) = start_drain(admin, caller, &name, &options).await?;
+    let (drain, observation) = start_drain(rollouts, caller, &name, &options).await?;
 
     match deadline {
-        Some(deadline) => wait_until_drained(admin, &drain, deadline).await.map(Json),
+        Some(deadline) => wait_until_drained(rollouts, &drain, deadline)
+            .await
+            .map(Json),
         None => Ok(Json(drain.status(&observation, unix_ms()))),
     }
 }
 
 async fn start_drain(
-    admin: &Admin,
+    rollouts: &Rollouts,
     caller: Caller<'_>,
     name: &InstanceName,
     options: &DrainQuery,
 ) -> Result<(Drain, Observation), ApiError> {
-    let (name, hosts) = locate_process(admin, name).await?;
+    let (name, hosts) = locate_process(rollouts, name).await?;
 
     let mut turn = None;
     for _ in 0..ATTEMPTS_MAX {
-        let (routing, report) = observe_with_current_rules(admin, &hosts).await?;
+        let (routing, report) = observe_with_current_rules(rollouts, &hosts).await?;
         let drain = plan_drain(caller, (&routing, &report.observation), &name, options)?;
         if let Some(node) = report.older_node.filter(|_| drain.needs_upgrade()) {
             let message = format!("this drain needs a newer release on the node {node}");
@@ -132,11 +134,11 @@ async fn start_drain(
             tracing::info!(instance = drain.id(), "draining an instance");
             rules.add_drain(drain.clone()).map_err(rule_error)?;
         }
-        if store_rules(admin, &routing, &rules).await? {
+        if store_rules(rollouts, &routing, &rules).await? {
             return Ok((drain, report.observation));
         }
         if turn.is_none() {
-            turn = Some(admin.rollouts.drain_retries.lock().await);
+            turn = Some(rollouts.local.drain_retries.lock().await);
         }
     }
     Err(contention_error())
@@ -144,12 +146,12 @@ async fn start_drain(
 
 /// Returns the name under which a process has registered, and all of its addresses.
 async fn locate_process(
-    admin: &Admin,
+    rollouts: &Rollouts,
     name: &InstanceName,
 ) -> Result<(InstanceName, BTreeSet<String>), ApiError> {
-    let routing = admin.routing.current();
-    let host = find_host(admin, &routing, name).await?;
-    let observation = observe_host(admin, &routing, &host).await.observation;
+    let routing = rollouts.routing.current();
+    let host = find_host(rollouts, &routing, name).await?;
+    let observation = observe_host(rollouts, &routing, &host).await.observation;
 
     let at_host = observation.connections.iter().filter(|it| it.host == host);
     let mut hosts = BTreeSet::from_iter(at_host.filter_map(|it| it.source.clone()));
@@ -261,14 +263,14 @@ fn authorize_drain(
 /// Observes addresses once all nodes follow the stored rules. Two concurrent drains could
 /// otherwise each count on the other's instance.
 async fn observe_with_current_rules(
-    admin: &Admin,
+    rollouts: &Rollouts,
     hosts: &BTreeSet<String>,
 ) -> Result<(Arc<Routing>, ClusterReport), ApiError> {
-    let routing = committed_routing(admin).await?;
+    let routing = committed_routing(rollouts).await?;
     let deadline = Instant::now() + LAG_TIMEOUT;
 
     loop {
-        let report = observe_cluster(admin, &routing, Some(hosts.clone())).await;
+        let report = observe_cluster(rollouts, &routing, Some(hosts.clone())).await;
         let Some(node) = report.lagging_node() else {
             return Ok((routing, report));
         };
@@ -304,16 +306,16 @@ fn check_may_drain(instance: &AppInstance, options: &DrainQuery) -> Result<(), A
 }
 
 async fn wait_until_drained(
-    admin: &Admin,
+    rollouts: &Rollouts,
     started: &Drain,
     deadline: Instant,
 ) -> Result<DrainStatus, ApiError> {
     let id = started.id();
     loop {
-        let routing = committed_routing(admin)
+        let routing = committed_routing(rollouts)
             .await
-            .unwrap_or_else(|_| admin.routing.current());
-        let report = observe_host(admin, &routing, &started.host).await;
+            .unwrap_or_else(|_| rollouts.routing.current());
+        let report = observe_host(rollouts, &routing, &started.host).await;
         let drain = routing.rules().drains.iter().find(|drain| drain.id() == id);
         let status = drain.map(|drain| drain.status(&report.observation, unix_ms()));
 
@@ -342,9 +344,9 @@ async fn wait_until_drained(
     }
 }
 
-pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+pub(super) async fn undo_drain(rollouts: Rollouts, call: ApiRequest) -> Reply<Empty> {
     let text = call.path_parameter("id");
-    let routing = committed_routing(&admin).await?;
+    let routing = committed_routing(&rollouts).await?;
     let name = InstanceName::parse(text);
     let drains = routing.rules().drains.iter();
     let mut matches = Vec::from_iter(drains.clone().filter(|drain| drain.id() == text));
@@ -353,7 +355,7 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
     }
     if matches.is_empty() {
         // A held process may have returned with another name.
-        let report = observe_cluster(&admin, &routing, None).await;
+        let report = observe_cluster(&rollouts, &routing, None).await;
         let instance = select_instance(&name, &describe_instances(&routing, &report.observation));
         let id = instance.ok().and_then(|it| Some(it.drain?.instance));
         matches.extend(drains.filter(|drain| Some(drain.id()) == id));
@@ -375,7 +377,7 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
     };
     let caller = Caller::from_request(&call)?;
     if let Err(denied) = caller.require_operator() {
-        let observation = observe_host(&admin, &routing, &drain.host)
+        let observation = observe_host(&rollouts, &routing, &drain.host)
             .await
             .observation;
         let limit = authorize_drain(
@@ -389,7 +391,7 @@ pub(super) async fn undo_drain(admin: Admin, call: ApiRequest) -> Reply<Empty> {
     }
 
     let id = drain.id();
-    change_rules(&admin, &|rules| {
+    change_rules(&rollouts, &|rules| {
         rules.drains.retain(|drain| drain.id() != id);
         Ok(())
     })

@@ -7,8 +7,8 @@ use diwan_wire_admin::instances::{AppInstance, AppInstanceList};
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, ErrorCode};
 
+use super::Rollouts;
 use super::observation::{ClusterReport, observe_cluster};
-use crate::admin::Admin;
 
 const LIST_LIMIT_DEFAULT: usize = 1_000;
 
@@ -97,7 +97,11 @@ pub(super) fn ambiguous_name_error(
 }
 
 /// Observes an address, and the sources of the drains there.
-pub(super) async fn observe_host(admin: &Admin, routing: &Routing, host: &str) -> ClusterReport {
+pub(super) async fn observe_host(
+    rollouts: &Rollouts,
+    routing: &Routing,
+    host: &str,
+) -> ClusterReport {
     let drains = routing
         .rules()
         .drains
@@ -106,11 +110,11 @@ pub(super) async fn observe_host(admin: &Admin, routing: &Routing, host: &str) -
     let hosts = drains
         .flat_map(Drain::observed_hosts)
         .chain([host.to_owned()]);
-    observe_cluster(admin, routing, Some(hosts.collect())).await
+    observe_cluster(rollouts, routing, Some(hosts.collect())).await
 }
 
 pub(super) async fn find_host(
-    admin: &Admin,
+    rollouts: &Rollouts,
     routing: &Routing,
     name: &InstanceName,
 ) -> Result<String, ApiError> {
@@ -118,16 +122,16 @@ pub(super) async fn find_host(
         return Ok(host.to_owned());
     }
 
-    let report = observe_cluster(admin, routing, None).await;
+    let report = observe_cluster(rollouts, routing, None).await;
     Ok(select_instance(name, &describe_instances(routing, &report.observation))?.host)
 }
 
-pub(super) async fn list_instances(admin: Admin, call: ApiRequest) -> Reply<AppInstanceList> {
+pub(super) async fn list_instances(rollouts: Rollouts, call: ApiRequest) -> Reply<AppInstanceList> {
     let query = call
         .list_query()?
         .with_limit_bounds(LIST_LIMIT_DEFAULT, usize::MAX);
-    let routing = admin.routing.current();
-    let report = observe_cluster(&admin, &routing, None).await;
+    let routing = rollouts.routing.current();
+    let report = observe_cluster(&rollouts, &routing, None).await;
 
     let mut instances = describe_instances(&routing, &report.observation);
     instances.retain(|instance| {
@@ -137,7 +141,7 @@ pub(super) async fn list_instances(admin: Admin, call: ApiRequest) -> Reply<AppI
                 .iter()
                 .any(|it| query.matches(&it.name))
     });
-    add_pending_work(&admin, &routing, &mut instances).await;
+    add_pending_work(&rollouts, &routing, &mut instances).await;
 
     let page = query.page(instances);
     Ok(Json(AppInstanceList {
@@ -149,7 +153,7 @@ pub(super) async fn list_instances(admin: Admin, call: ApiRequest) -> Reply<AppI
 }
 
 /// Corrects the drains in a list, because roles count pending work only for given addresses.
-async fn add_pending_work(admin: &Admin, routing: &Routing, instances: &mut [AppInstance]) {
+async fn add_pending_work(rollouts: &Rollouts, routing: &Routing, instances: &mut [AppInstance]) {
     let drains = routing.rules().drains.iter();
     let drains = Vec::from_iter(drains.filter(|drain| drain.phase != DrainPhase::WarmingUp));
     if drains.is_empty() {
@@ -157,7 +161,7 @@ async fn add_pending_work(admin: &Admin, routing: &Routing, instances: &mut [App
     }
 
     let hosts = drains.iter().flat_map(|drain| drain.observed_hosts());
-    let report = observe_cluster(admin, routing, Some(hosts.collect())).await;
+    let report = observe_cluster(rollouts, routing, Some(hosts.collect())).await;
     for drain in drains {
         let status = drain.status(&report.observation, unix_ms());
         if let Some(instance) = instances.iter_mut().find(|it| it.id == status.instance) {
@@ -166,13 +170,13 @@ async fn add_pending_work(admin: &Admin, routing: &Routing, instances: &mut [App
     }
 }
 
-pub(super) async fn show_instance(admin: Admin, call: ApiRequest) -> Reply<AppInstance> {
+pub(super) async fn show_instance(rollouts: Rollouts, call: ApiRequest) -> Reply<AppInstance> {
     let id = call.path_parameter("id");
     let name = InstanceName::parse(id);
-    let routing = admin.routing.current();
-    let host = find_host(&admin, &routing, &name).await?;
+    let routing = rollouts.routing.current();
+    let host = find_host(&rollouts, &routing, &name).await?;
 
-    let report = observe_host(&admin, &routing, &host).await;
+    let report = observe_host(&rollouts, &routing, &host).await;
     let instances = describe_instances(&routing, &report.observation);
     match instances.iter().find(|instance| instance.id == id) {
         Some(instance) => Ok(Json(instance.clone())),

@@ -11,21 +11,21 @@ use diwan_wire_admin::lanes::{Lane, LaneProblem, LaneProblemKind as Kind, LaneSt
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use serde::de::IgnoredAny;
 
+use super::Rollouts;
 use super::lanes::{evaluate_condition, find_gray_item, is_member};
 use super::observation::observe_cluster;
 use super::traffic::{Traffic, member_scopes};
 use super::{committed_routing, rule_error};
-use crate::admin::Admin;
 use crate::admin::reader::{percent_encode, read_role_route};
 
-pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatus> {
+pub(super) async fn show_lane(rollouts: Rollouts, call: ApiRequest) -> Reply<LaneStatus> {
     let name = call.path_parameter("name");
-    let routing = committed_routing(&admin).await?;
+    let routing = committed_routing(&rollouts).await?;
     let record = routing.rules().lane(name).map_err(rule_error)?.clone();
 
     let (report, traffic) = tokio::join!(
-        observe_cluster(&admin, &routing, None),
-        Traffic::collect(&admin)
+        observe_cluster(&rollouts, &routing, None),
+        Traffic::collect(&rollouts)
     );
     let traffic = traffic?;
     let mut problems = report.lane_problems();
@@ -42,7 +42,7 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
     );
 
     if record.state != LaneState::Aborted
-        && matches!(find_gray_item(&admin, name).await, Ok(Some(_)))
+        && matches!(find_gray_item(&rollouts, name).await, Ok(Some(_)))
     {
         problems.extend(
             members
@@ -50,7 +50,7 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
                 .filter_map(|it| find_configuration_problem(&routing, name, it)),
         );
     }
-    problems.extend(find_missing_jobs(&admin, &record.lane).await);
+    problems.extend(find_missing_jobs(&rollouts, &record.lane).await);
 
     if record.state == LaneState::Active {
         if record.lane.entry.is_some() && !traffic.has_gateway(&record.lane) {
@@ -58,7 +58,7 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
         }
         if let Some(condition) = &record.lane.abort_when {
             problems.extend(
-                match find_expression_without_data(&admin, condition).await {
+                match find_expression_without_data(&rollouts, condition).await {
                     Ok(expression) => expression.map(|it| Kind::ConditionWithoutData.about(it)),
                     Err(error) => Some(Kind::InvalidCondition.with_detail("", error)),
                 },
@@ -91,15 +91,15 @@ pub(super) async fn show_lane(admin: Admin, call: ApiRequest) -> Reply<LaneStatu
 }
 
 async fn find_expression_without_data(
-    admin: &Admin,
+    rollouts: &Rollouts,
     condition: &str,
 ) -> Result<Option<String>, ApiError> {
-    evaluate_condition(admin, condition).await?;
+    evaluate_condition(rollouts, condition).await?;
 
     let query = Query::parse(condition).map_err(ApiError::invalid)?;
     for expression in query.compared_expressions() {
         // The comparison drops NaN, which is the ratio of no requests.
-        if evaluate_condition(admin, &format!("({expression}) >= -Inf"))
+        if evaluate_condition(rollouts, &format!("({expression}) >= -Inf"))
             .await?
             .is_none()
         {
@@ -161,11 +161,11 @@ fn find_configuration_problem(
 }
 
 /// A lane may precede its jobs, so a misspelt name is not rejected.
-async fn find_missing_jobs(admin: &Admin, lane: &Lane) -> Vec<LaneProblem> {
+async fn find_missing_jobs(rollouts: &Rollouts, lane: &Lane) -> Vec<LaneProblem> {
     let mut problems = Vec::new();
     for job in &lane.jobs {
         let path = format!("/job/v1/jobs/{}", percent_encode(job));
-        match read_role_route::<IgnoredAny>(admin, "job", &path).await {
+        match read_role_route::<IgnoredAny>(&rollouts.roles, "job", &path).await {
             Ok(_) => {}
             Err(error) if error.status == 404 => problems.push(Kind::MissingJob.about(job)),
             // The other requests would fail in the same way.

@@ -12,14 +12,14 @@ use diwan_wire_admin::metrics::QueryResult;
 use diwan_wire_admin::server::{ApiRequest, Reply};
 use diwan_wire_admin::{ApiError, Empty, ErrorCode, Reason, VersionQuery};
 
+use super::Rollouts;
 use super::observation::observe_cluster;
 use super::{change_rules, committed_routing, rule_error};
-use crate::admin::Admin;
 use crate::admin::reader::{has_role, percent_encode, read_role_route};
 
-pub(super) async fn list_lanes(admin: Admin, call: ApiRequest) -> Reply<LaneList> {
+pub(super) async fn list_lanes(rollouts: Rollouts, call: ApiRequest) -> Reply<LaneList> {
     let query = call.list_query()?;
-    let mut lanes = committed_routing(&admin).await?.rules().lanes.clone();
+    let mut lanes = committed_routing(&rollouts).await?.rules().lanes.clone();
     lanes.retain(|record| query.matches(&record.lane.name));
 
     let page = query.page(lanes);
@@ -30,22 +30,22 @@ pub(super) async fn list_lanes(admin: Admin, call: ApiRequest) -> Reply<LaneList
     }))
 }
 
-pub(super) async fn create_lane(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+pub(super) async fn create_lane(rollouts: Rollouts, call: ApiRequest) -> Reply<Empty> {
     let lane: Lane = call.json()?;
-    save_lane(&admin, &lane, &call.query()?, &|rules, instances| {
+    save_lane(&rollouts, &lane, &call.query()?, &|rules, instances| {
         rules.create_lane(&lane, instances, unix_ms())
     })
     .await
 }
 
-pub(super) async fn replace_lane(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+pub(super) async fn replace_lane(rollouts: Rollouts, call: ApiRequest) -> Reply<Empty> {
     let lane = Lane {
         name: call.path_parameter("name").to_owned(),
         ..call.json()?
     };
     let VersionQuery { expected_version } = call.query()?;
 
-    save_lane(&admin, &lane, &call.query()?, &|rules, instances| {
+    save_lane(&rollouts, &lane, &call.query()?, &|rules, instances| {
         let version = rules.lane(&lane.name)?.changed_ms;
         if expected_version.is_some_and(|expected| expected != version) {
             return Err(RuleError::Changed(lane.name.clone()));
@@ -59,14 +59,14 @@ pub(super) async fn replace_lane(admin: Admin, call: ApiRequest) -> Reply<Empty>
 type LaneChange<'a> = dyn Fn(&mut Rules, &[AppInstance]) -> Result<(), RuleError> + Sync + 'a;
 
 async fn save_lane(
-    admin: &Admin,
+    rollouts: &Rollouts,
     lane: &Lane,
     query: &SaveLaneQuery,
     change: &LaneChange<'_>,
 ) -> Reply<Empty> {
-    let instances = check_environment(admin, lane).await?;
+    let instances = check_environment(rollouts, lane).await?;
 
-    change_rules(admin, &|rules| {
+    change_rules(rollouts, &|rules| {
         let previous = rules.clone();
         change(rules, &instances)?;
         if query.force {
@@ -79,9 +79,9 @@ async fn save_lane(
 }
 
 /// Checks that the cluster can enforce a lane, and returns the instances that it must fit.
-async fn check_environment(admin: &Admin, lane: &Lane) -> Result<Vec<AppInstance>, ApiError> {
+async fn check_environment(rollouts: &Rollouts, lane: &Lane) -> Result<Vec<AppInstance>, ApiError> {
     if let Some(condition) = &lane.abort_when {
-        let result = evaluate_condition(admin, condition).await;
+        let result = evaluate_condition(rollouts, condition).await;
         let result = result.map_err(|error| ApiError::invalid_field("abort_when", error))?;
         if let Some(value) = result {
             let detail = format!("it is already true, with the value {value}");
@@ -89,47 +89,47 @@ async fn check_environment(admin: &Admin, lane: &Lane) -> Result<Vec<AppInstance
         }
     }
 
-    let report = observe_cluster(admin, &admin.routing.current(), None).await;
+    let report = observe_cluster(rollouts, &rollouts.routing.current(), None).await;
     report.require_support()?;
     Ok(join_instances(report.observation.connections))
 }
 
 /// Returns the first value of a PromQL expression, if it has a result.
 pub(super) async fn evaluate_condition(
-    admin: &Admin,
+    rollouts: &Rollouts,
     condition: &str,
 ) -> Result<Option<String>, ApiError> {
     let path = format!("/metrics/v1/query?query={}", percent_encode(condition));
-    let result: QueryResult = read_role_route(admin, "metrics", &path).await?;
+    let result: QueryResult = read_role_route(&rollouts.roles, "metrics", &path).await?;
     Ok(result.series.into_iter().flat_map(|it| it.values).next())
 }
 
-pub(super) async fn promote_lane(admin: Admin, call: ApiRequest) -> Reply<Empty> {
-    finish_lane(&admin, call.path_parameter("name"), LaneState::Promoted).await
+pub(super) async fn promote_lane(rollouts: Rollouts, call: ApiRequest) -> Reply<Empty> {
+    finish_lane(&rollouts, call.path_parameter("name"), LaneState::Promoted).await
 }
 
-pub(super) async fn abort_lane(admin: Admin, call: ApiRequest) -> Reply<Empty> {
-    finish_lane(&admin, call.path_parameter("name"), LaneState::Aborted).await
+pub(super) async fn abort_lane(rollouts: Rollouts, call: ApiRequest) -> Reply<Empty> {
+    finish_lane(&rollouts, call.path_parameter("name"), LaneState::Aborted).await
 }
 
-async fn finish_lane(admin: &Admin, name: &str, state: LaneState) -> Reply<Empty> {
-    change_rules(admin, &|rules| {
+async fn finish_lane(rollouts: &Rollouts, name: &str, state: LaneState) -> Reply<Empty> {
+    change_rules(rollouts, &|rules| {
         rules.finish_lane(name, state, None, unix_ms())
     })
     .await?;
     Ok(Json(Empty {}))
 }
 
-pub(super) async fn delete_lane(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+pub(super) async fn delete_lane(rollouts: Rollouts, call: ApiRequest) -> Reply<Empty> {
     let name = call.path_parameter("name");
-    let routing = committed_routing(&admin).await?;
+    let routing = committed_routing(&rollouts).await?;
     let record = routing.rules().lane(name).map_err(rule_error)?;
 
     if !call.query::<DeleteLaneQuery>()?.force {
-        check_may_delete(&admin, &routing, record).await?;
+        check_may_delete(&rollouts, &routing, record).await?;
     }
 
-    change_rules(&admin, &|rules| {
+    change_rules(&rollouts, &|rules| {
         rules.lanes.retain(|record| record.lane.name != name);
         Ok(())
     })
@@ -139,12 +139,12 @@ pub(super) async fn delete_lane(admin: Admin, call: ApiRequest) -> Reply<Empty> 
 
 /// Fails if deleting a lane would change the traffic or the configuration of a running member.
 async fn check_may_delete(
-    admin: &Admin,
+    rollouts: &Rollouts,
     routing: &Routing,
     record: &LaneRecord,
 ) -> Result<(), ApiError> {
     let name = &record.lane.name;
-    let report = observe_cluster(admin, routing, None).await;
+    let report = observe_cluster(rollouts, routing, None).await;
     let instances = join_instances(report.observation.connections);
     let members = instances.iter().filter(|it| is_member(routing, it, name));
     let count = members.count();
@@ -154,7 +154,7 @@ async fn check_may_delete(
 
     let effect = if record.state != LaneState::Promoted {
         "receive the base's traffic".to_owned()
-    } else if let Some(item) = find_gray_item(admin, name).await? {
+    } else if let Some(item) = find_gray_item(rollouts, name).await? {
         format!("lose the gray release of {item}")
     } else {
         return Ok(());
@@ -166,13 +166,16 @@ async fn check_may_delete(
 }
 
 /// Returns the name of a configuration that has a gray release for the lane.
-pub(super) async fn find_gray_item(admin: &Admin, lane: &str) -> Result<Option<String>, ApiError> {
-    if !has_role(admin, "config") {
+pub(super) async fn find_gray_item(
+    rollouts: &Rollouts,
+    lane: &str,
+) -> Result<Option<String>, ApiError> {
+    if !has_role(&rollouts.roles, "config") {
         return Ok(None);
     }
 
     let path = "/config/v1/items?gray=true&limit=100000";
-    let ConfigItemList { items, .. } = read_role_route(admin, "config", path).await?;
+    let ConfigItemList { items, .. } = read_role_route(&rollouts.roles, "config", path).await?;
     let is_for_lane = |gray: &GrayRelease| match &gray.audience {
         Audience::Label { name, value } => name == LANE_LABEL && value == lane,
         Audience::Percent(_) | Audience::Ips(_) => false,
@@ -192,13 +195,13 @@ pub(super) fn is_member(routing: &Routing, instance: &AppInstance, lane: &str) -
     lanes.any(|record| record.lane.name == lane)
 }
 
-pub(super) async fn show_zone_affinity(admin: Admin, _: ApiRequest) -> Reply<ZoneAffinity> {
-    let routing = committed_routing(&admin).await?;
+pub(super) async fn show_zone_affinity(rollouts: Rollouts, _: ApiRequest) -> Reply<ZoneAffinity> {
+    let routing = committed_routing(&rollouts).await?;
     Ok(Json(routing.rules().zone_affinity.clone()))
 }
 
-pub(super) async fn set_zone_affinity(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+pub(super) async fn set_zone_affinity(rollouts: Rollouts, call: ApiRequest) -> Reply<Empty> {
     let affinity: ZoneAffinity = call.json()?;
-    change_rules(&admin, &|rules| rules.set_zone_affinity(&affinity)).await?;
+    change_rules(&rollouts, &|rules| rules.set_zone_affinity(&affinity)).await?;
     Ok(Json(Empty {}))
 }

@@ -23,17 +23,39 @@ use diwan_wire_admin::routes::rollout as routes;
 use diwan_wire_admin::server::ApiRouter;
 use diwan_wire_admin::{ApiError, ErrorCode, Reason};
 
+use super::nodes::ProcessInfo;
+use super::role_state::RoleState;
+use crate::access::audit::Audit;
+use crate::cluster::monitor::Monitor;
+use diwan_service_role::{Cluster, ClusterView, LocalRegistry, LocalRouting};
+use diwan_storage_runtime::NodeHandle;
 use parking_lot::Mutex;
+use std::sync::atomic::AtomicBool;
 
-use super::Admin;
 pub(super) use traffic::read_lane_metrics;
 
 /// Maximum number of attempts to change the rules while other requests change them too.
 const ATTEMPTS_MAX: usize = 50;
 
-/// The state of the lanes that only this node has.
-#[derive(Default)]
+/// The parts of a node that lanes and drains use, and their state that only this node has.
+#[derive(Clone)]
 pub(crate) struct Rollouts {
+    pub(crate) node: NodeHandle,
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) monitor: Monitor,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) registry: Arc<LocalRegistry>,
+    pub(crate) routing: Arc<LocalRouting>,
+    pub(crate) roles: Arc<[RoleState]>,
+    pub(crate) process: Arc<ProcessInfo>,
+    pub(crate) audit: Audit,
+    pub(crate) stopping: Arc<AtomicBool>,
+    pub(crate) has_external_logs: bool,
+    pub(crate) local: Arc<LocalRollouts>,
+}
+
+#[derive(Default)]
+pub(crate) struct LocalRollouts {
     snapshots: starter::Snapshots,
     reports: Mutex<ReportTable>,
     /// Queues the drains that have lost a race for the rules, as in a large deployment.
@@ -43,23 +65,23 @@ pub(crate) struct Rollouts {
 }
 
 /// Responds to other nodes and to the starter, and starts the background tasks.
-pub(crate) fn start_rollouts(admin: &Admin) {
-    observation::serve_reports(admin);
-    traffic::serve_reports(admin);
-    let _ = admin
+pub(crate) fn start_rollouts(rollouts: &Rollouts) {
+    observation::serve_reports(rollouts);
+    traffic::serve_reports(rollouts);
+    let _ = rollouts
         .registry
         .starter_routes
-        .set(starter::starter_routes(admin));
+        .set(starter::starter_routes(rollouts));
 
-    diwan_core_cold::spawn(starter::refresh_snapshots(admin.clone()));
-    diwan_core_cold::spawn(traffic::measure_lanes(admin.clone()));
-    diwan_core_cold::spawn(spreading::spread_clients(admin.clone()));
-    diwan_core_cold::spawn(supervisor::follow_drains(admin.clone()));
-    diwan_core_cold::spawn(supervisor::follow_abort_conditions(admin.clone()));
+    diwan_core_cold::spawn(starter::refresh_snapshots(rollouts.clone()));
+    diwan_core_cold::spawn(traffic::measure_lanes(rollouts.clone()));
+    diwan_core_cold::spawn(spreading::spread_clients(rollouts.clone()));
+    diwan_core_cold::spawn(supervisor::follow_drains(rollouts.clone()));
+    diwan_core_cold::spawn(supervisor::follow_abort_conditions(rollouts.clone()));
 }
 
-pub(super) fn rollout_routes(admin: Admin) -> axum::Router {
-    ApiRouter::new(admin)
+pub(super) fn rollout_routes(rollouts: Rollouts) -> axum::Router {
+    ApiRouter::new(rollouts)
         .bind(routes::LIST_INSTANCES, instances::list_instances)
         .bind(routes::SHOW_INSTANCE, instances::show_instance)
         .bind(routes::DRAIN_INSTANCE, drains::drain_instance)
@@ -76,25 +98,29 @@ pub(super) fn rollout_routes(admin: Admin) -> axum::Router {
         .into_router()
 }
 
-fn running_registry(admin: &Admin) -> Result<&dyn RegistryService, ApiError> {
-    let registry = admin.registry.service.get().map(Arc::as_ref);
+fn running_registry(rollouts: &Rollouts) -> Result<&dyn RegistryService, ApiError> {
+    let registry = rollouts.registry.service.get().map(Arc::as_ref);
     registry.ok_or_else(|| ApiError::unavailable("the registry is disabled or still starting"))
 }
 
 /// Returns the routing with all committed changes of the rules.
-async fn committed_routing(admin: &Admin) -> Result<Arc<Routing>, ApiError> {
-    let refreshed = running_registry(admin)?.refresh_routing().await;
+async fn committed_routing(rollouts: &Rollouts) -> Result<Arc<Routing>, ApiError> {
+    let refreshed = running_registry(rollouts)?.refresh_routing().await;
     refreshed.map_err(ApiError::unavailable)?;
-    Ok(admin.routing.current())
+    Ok(rollouts.routing.current())
 }
 
 /// Stores `rules` in place of those of `routing`. Returns false if those have changed meanwhile.
-async fn store_rules(admin: &Admin, routing: &Routing, rules: &Rules) -> Result<bool, ApiError> {
+async fn store_rules(
+    rollouts: &Rollouts,
+    routing: &Routing,
+    rules: &Rules,
+) -> Result<bool, ApiError> {
     if *rules == **routing.rules() {
         return Ok(true);
     }
 
-    match running_registry(admin)?
+    match running_registry(rollouts)?
         .replace_rules(rules, routing.revision())
         .await
     {
@@ -107,15 +133,15 @@ async fn store_rules(admin: &Admin, routing: &Routing, rules: &Rules) -> Result<
 
 /// Applies `change` to the current rules. It may be called several times.
 async fn change_rules(
-    admin: &Admin,
+    rollouts: &Rollouts,
     change: &(dyn Fn(&mut Rules) -> Result<(), RuleError> + Sync),
 ) -> Result<(), ApiError> {
     for _ in 0..ATTEMPTS_MAX {
-        let routing = committed_routing(admin).await?;
+        let routing = committed_routing(rollouts).await?;
         let mut rules = Rules::clone(routing.rules());
         change(&mut rules).map_err(rule_error)?;
 
-        if store_rules(admin, &routing, &rules).await? {
+        if store_rules(rollouts, &routing, &rules).await? {
             return Ok(());
         }
     }

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-use crate::admin::Admin;
+use super::Rollouts;
 use crate::cluster::probe_nodes;
 
 /// Class name of the request for a node's report. Nodes of earlier releases reject it.
@@ -85,31 +85,31 @@ impl ClusterReport {
     }
 }
 
-pub(super) fn serve_reports(admin: &Admin) {
+pub(super) fn serve_reports(rollouts: &Rollouts) {
     let runtime = tokio::runtime::Handle::current();
-    let own = admin.clone();
+    let own = rollouts.clone();
     let handler = move |request: Bytes, reply: ServiceReply| {
-        let admin = own.clone();
+        let rollouts = own.clone();
         runtime.spawn(async move {
             if let Ok(query) = serde_json::from_slice(&request) {
-                let report = own_report(&admin, &query).await;
+                let report = own_report(&rollouts, &query).await;
                 reply.send(serde_json::to_vec(&report).unwrap_or_default().into());
             }
         });
     };
-    admin.node.serve(REPORT_CLASS, Arc::new(handler));
+    rollouts.node.serve(REPORT_CLASS, Arc::new(handler));
 }
 
-async fn own_report(admin: &Admin, query: &ConnectionQuery) -> NodeReport {
+async fn own_report(rollouts: &Rollouts, query: &ConnectionQuery) -> NodeReport {
     // The revision is read first, so that the roles' reports are at least as new.
-    let is_loaded = admin.routing.is_loaded();
-    let revision = is_loaded.then(|| admin.routing.current().revision());
-    let name = &admin.process.name;
-    let prefix = socket_prefix(name, admin.process.started_ms);
+    let is_loaded = rollouts.routing.is_loaded();
+    let revision = is_loaded.then(|| rollouts.routing.current().revision());
+    let name = &rollouts.process.name;
+    let prefix = socket_prefix(name, rollouts.process.started_ms);
 
     let mut connections = Vec::new();
     let mut silent_sockets = Vec::new();
-    for state in admin.roles.iter() {
+    for state in rollouts.roles.iter() {
         let Some(running) = state.running.get() else {
             continue;
         };
@@ -123,9 +123,9 @@ async fn own_report(admin: &Admin, query: &ConnectionQuery) -> NodeReport {
         silent_sockets.extend(running.silent_sockets().await.into_iter().map(to_socket));
     }
 
-    let mut roles = admin.roles.iter();
-    let is_serving = !admin.stopping.load(Relaxed)
-        && roles.all(|state| admin.view.availability(state.role.logs) == Availability::Serving);
+    let mut roles = rollouts.roles.iter();
+    let is_serving = !rollouts.stopping.load(Relaxed)
+        && roles.all(|state| rollouts.view.availability(state.role.logs) == Availability::Serving);
     NodeReport {
         revision,
         socket_prefix: is_serving.then_some(prefix),
@@ -135,23 +135,23 @@ async fn own_report(admin: &Admin, query: &ConnectionQuery) -> NodeReport {
 }
 
 async fn fetch_report(
-    admin: &Admin,
+    rollouts: &Rollouts,
     node: &String,
     hosts: Option<BTreeSet<String>>,
 ) -> Result<NodeReport, ReportError> {
-    let is_own = *node == admin.process.name;
+    let is_own = *node == rollouts.process.name;
     let query = ConnectionQuery {
         omits_copies: hosts.is_none() && !is_own,
         includes_sources: hosts.is_some(),
         hosts,
     };
     if is_own {
-        return Ok(own_report(admin, &query).await);
+        return Ok(own_report(rollouts, &query).await);
     }
 
     let peer: PeerId = node.parse().map_err(|_| ReportError::Silent)?;
     let request = serde_json::to_vec(&query).unwrap_or_default();
-    let response = admin
+    let response = rollouts
         .node
         .call(peer, REPORT_CLASS, request.into(), REPORT_TIMEOUT);
     let reason = match response.await {
@@ -162,7 +162,7 @@ async fn fetch_report(
         Err(error) => error.to_string(),
     };
 
-    let probes = probe_nodes(&admin.node, [node], PROBE_TIMEOUT).await;
+    let probes = probe_nodes(&rollouts.node, [node], PROBE_TIMEOUT).await;
     if probes.values().any(Result::is_ok) {
         Err(ReportError::Rejected(reason))
     } else {
@@ -171,22 +171,22 @@ async fn fetch_report(
 }
 
 /// Returns the nodes that may have clients, which standbys do not.
-async fn serving_nodes(admin: &Admin) -> BTreeSet<String> {
-    let members = BTreeSet::from_iter(admin.cluster.all_members().await);
-    let mut nodes = &members - &admin.monitor.own_report().standbys();
-    nodes.insert(admin.process.name.clone());
+async fn serving_nodes(rollouts: &Rollouts) -> BTreeSet<String> {
+    let members = BTreeSet::from_iter(rollouts.cluster.all_members().await);
+    let mut nodes = &members - &rollouts.monitor.own_report().standbys();
+    nodes.insert(rollouts.process.name.clone());
     nodes
 }
 
 /// Sends an empty request to the other nodes that have clients. A failed one yields `None`.
 pub(super) async fn query_other_nodes<T: DeserializeOwned>(
-    admin: &Admin,
+    rollouts: &Rollouts,
     class: &'static str,
 ) -> Vec<Option<T>> {
     let mut requests = JoinSet::new();
-    for name in serving_nodes(admin).await {
-        if name != admin.process.name {
-            let node = admin.node.clone();
+    for name in serving_nodes(rollouts).await {
+        if name != rollouts.process.name {
+            let node = rollouts.node.clone();
             requests.spawn(async move {
                 let response = node.call(name.parse().ok()?, class, Bytes::new(), REPORT_TIMEOUT);
                 response.await.ok()
@@ -200,16 +200,16 @@ pub(super) async fn query_other_nodes<T: DeserializeOwned>(
 
 /// Returns the connections at `hosts`, or at all addresses.
 pub(super) async fn observe_cluster(
-    admin: &Admin,
+    rollouts: &Rollouts,
     routing: &Routing,
     hosts: Option<BTreeSet<String>>,
 ) -> ClusterReport {
     let mut requests = JoinSet::new();
-    for node in serving_nodes(admin).await {
-        let admin = admin.clone();
+    for node in serving_nodes(rollouts).await {
+        let rollouts = rollouts.clone();
         let hosts = hosts.clone();
         requests.spawn(async move {
-            let report = fetch_report(&admin, &node, hosts).await;
+            let report = fetch_report(&rollouts, &node, hosts).await;
             (node, report)
         });
     }

@@ -13,8 +13,8 @@ use diwan_storage_runtime::ServiceReply;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::Rollouts;
 use super::observation::query_other_nodes;
-use crate::admin::Admin;
 
 /// Class name of the request for a node's [`Loads`]. Nodes of earlier releases reject it.
 const LOADS_CLASS: &str = "diwan.ClientLoads";
@@ -23,7 +23,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(3);
 /// The load of each role that serves its clients, by the role's name.
 type Loads = BTreeMap<String, ClientLoad>;
 
-pub(super) async fn spread_clients(admin: Admin) {
+pub(super) async fn spread_clients(rollouts: Rollouts) {
     let published = Arc::new(Mutex::new(Loads::new()));
     let loads = published.clone();
     let handler = move |_: Bytes, reply: ServiceReply| {
@@ -33,25 +33,25 @@ pub(super) async fn spread_clients(admin: Admin) {
                 .into(),
         );
     };
-    admin.node.serve(LOADS_CLASS, Arc::new(handler));
+    rollouts.node.serve(LOADS_CLASS, Arc::new(handler));
 
     let mut serving_since = BTreeMap::new();
     loop {
-        let own = measure_loads(&admin, &mut serving_since).await;
+        let own = measure_loads(&rollouts, &mut serving_since).await;
         published.lock().clone_from(&own);
         if own.values().any(|load| load.connections > 1) {
-            move_excess_clients(&admin, &own).await;
+            move_excess_clients(&rollouts, &own).await;
         }
         sleep(ROUND_INTERVAL).await;
     }
 }
 
-async fn measure_loads(admin: &Admin, serving_since: &mut BTreeMap<&str, Instant>) -> Loads {
+async fn measure_loads(rollouts: &Rollouts, serving_since: &mut BTreeMap<&str, Instant>) -> Loads {
     let mut loads = Loads::new();
-    for state in admin.roles.iter() {
+    for state in rollouts.roles.iter() {
         let name = state.role.name;
-        let is_serving = !admin.stopping.load(Relaxed)
-            && admin.view.availability(state.role.logs) == Availability::Serving;
+        let is_serving = !rollouts.stopping.load(Relaxed)
+            && rollouts.view.availability(state.role.logs) == Availability::Serving;
         let running = state.running.get().filter(|_| is_serving);
         let Some(connections) = running.and_then(|it| it.movable_client_count()) else {
             serving_since.remove(name);
@@ -69,14 +69,14 @@ async fn measure_loads(admin: &Admin, serving_since: &mut BTreeMap<&str, Instant
     loads
 }
 
-async fn move_excess_clients(admin: &Admin, own: &Loads) {
+async fn move_excess_clients(rollouts: &Rollouts, own: &Loads) {
     // While a node is missing, a restart may still be in progress.
-    let responses = query_other_nodes::<Loads>(admin, LOADS_CLASS).await;
+    let responses = query_other_nodes::<Loads>(rollouts, LOADS_CLASS).await;
     let Some(others) = Option::<Vec<_>>::from_iter(responses) else {
         return;
     };
 
-    for state in admin.roles.iter() {
+    for state in rollouts.roles.iter() {
         let name = state.role.name;
         let loads = Vec::from_iter(others.iter().filter_map(|it| it.get(name).copied()));
         let moves = own
@@ -86,7 +86,7 @@ async fn move_excess_clients(admin: &Admin, own: &Loads) {
             continue;
         };
 
-        let routing = admin.routing.current();
+        let routing = rollouts.routing.current();
         let drains = routing.rules().drains.iter();
         let order = MoveOrder {
             moves,

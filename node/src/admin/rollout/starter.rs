@@ -19,10 +19,10 @@ use serde::Deserialize;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::Rollouts;
 use super::drains::{Caller, drain_as};
-use crate::admin::Admin;
-use crate::admin::access::authorize_request;
-use crate::audit::audit_admin_requests;
+use crate::access::audit::audit_admin_requests;
+use crate::admin::authorization::authorize_request;
 
 const POLL_LANES: Route = Route {
     method: Method::Post,
@@ -57,14 +57,14 @@ pub(super) struct Snapshots {
     demand: Notify,
 }
 
-pub(super) fn starter_routes(admin: &Admin) -> Router {
-    let audit = middleware::from_fn_with_state(admin.audit.clone(), audit_admin_requests);
-    let drain = ApiRouter::new(admin.clone())
+pub(super) fn starter_routes(rollouts: &Rollouts) -> Router {
+    let audit = middleware::from_fn_with_state(rollouts.audit.clone(), audit_admin_requests);
+    let drain = ApiRouter::new(rollouts.clone())
         .bind(rollout::DRAIN_INSTANCE, drain_own_process)
         .into_router()
         .layer((audit, middleware::from_fn(authorize_request)));
 
-    let routes = ApiRouter::new(admin.clone())
+    let routes = ApiRouter::new(rollouts.clone())
         .bind(POLL_LANES, poll_lanes)
         .bind(REPORT_TRAFFIC, report_traffic)
         .into_router();
@@ -72,9 +72,9 @@ pub(super) fn starter_routes(admin: &Admin) -> Router {
 }
 
 /// Keeps the snapshot current while applications poll.
-pub(super) async fn refresh_snapshots(admin: Admin) {
-    let snapshots = &admin.rollouts.snapshots;
-    let mut changes = admin.routing.watch();
+pub(super) async fn refresh_snapshots(rollouts: Rollouts) {
+    let snapshots = &rollouts.local.snapshots;
+    let mut changes = rollouts.routing.watch();
     loop {
         if snapshots.current.receiver_count() == 0 {
             snapshots.current.send_replace(None);
@@ -83,8 +83,8 @@ pub(super) async fn refresh_snapshots(admin: Admin) {
 
         let started = Instant::now();
         changes.mark_unchanged();
-        let snapshot = match admin.registry.service.get() {
-            Some(registry) if admin.routing.is_loaded() => registry.placed_services().await,
+        let snapshot = match rollouts.registry.service.get() {
+            Some(registry) if rollouts.routing.is_loaded() => registry.placed_services().await,
             _ => None,
         };
         let snapshot = snapshot.map(|(routing, services)| Arc::new(Snapshot { routing, services }));
@@ -109,7 +109,7 @@ fn service_item<'a>(process: &'a Process, name: &'a str) -> Items<'a> {
     }
 }
 
-async fn poll_lanes(admin: Admin, call: ApiRequest) -> Reply<CallerLanes> {
+async fn poll_lanes(rollouts: Rollouts, call: ApiRequest) -> Reply<CallerLanes> {
     let request: LanesRequest = call.json()?;
     let process = &request.process;
     let caller: &Principal = call.extension()?;
@@ -121,14 +121,14 @@ async fn poll_lanes(admin: Admin, call: ApiRequest) -> Reply<CallerLanes> {
     }
 
     let deadline = Instant::now() + POLL_WAIT_MAX.min(Duration::from_millis(request.wait_ms));
-    let mut snapshots = admin.rollouts.snapshots.current.subscribe();
-    admin.rollouts.snapshots.demand.notify_one();
+    let mut snapshots = rollouts.local.snapshots.current.subscribe();
+    rollouts.local.snapshots.demand.notify_one();
     loop {
         let snapshot = timeout(START_TIMEOUT, snapshots.wait_for(Option::is_some))
             .await
             .ok()
             .and_then(|it| it.ok()?.clone())
-            .filter(|_| is_current(&admin))
+            .filter(|_| is_current(&rollouts))
             .ok_or_else(|| {
                 ApiError::unavailable("the registry is disabled, still starting or cut off")
             })?;
@@ -147,14 +147,14 @@ async fn poll_lanes(admin: Admin, call: ApiRequest) -> Reply<CallerLanes> {
 }
 
 /// A node that is cut off from the others would keep an aborted lane, so the starter must move on.
-fn is_current(admin: &Admin) -> bool {
-    let availability = admin
+fn is_current(rollouts: &Rollouts) -> bool {
+    let availability = rollouts
         .view
         .availability(diwan_service_registry::role::ROLE.logs);
     availability < Availability::CutOff
 }
 
-async fn drain_own_process(admin: Admin, call: ApiRequest) -> Reply<DrainStatus> {
+async fn drain_own_process(rollouts: Rollouts, call: ApiRequest) -> Reply<DrainStatus> {
     #[derive(Deserialize)]
     struct DrainRequest {
         process: Process,
@@ -165,11 +165,11 @@ async fn drain_own_process(admin: Admin, call: ApiRequest) -> Reply<DrainStatus>
         principal: call.extension()?,
         own_process: Some(process.id()),
     };
-    drain_as(&admin, &call, caller).await
+    drain_as(&rollouts, &call, caller).await
 }
 
 /// Figures can abort a lane, so those of a reader are not counted. The lane's status names it.
-async fn report_traffic(admin: Admin, call: ApiRequest) -> Reply<Empty> {
+async fn report_traffic(rollouts: Rollouts, call: ApiRequest) -> Reply<Empty> {
     let mut report: TrafficReport = call.json()?;
     let caller: &Principal = call.extension()?;
     let service = service_item(&report.process, &report.process.service);
@@ -180,7 +180,7 @@ async fn report_traffic(admin: Admin, call: ApiRequest) -> Reply<Empty> {
         report.calls.clear();
     }
 
-    let result = admin.rollouts.reports.lock().insert(report, unix_ms());
+    let result = rollouts.local.reports.lock().insert(report, unix_ms());
     permission?;
     match result {
         Ok(()) => Ok(Json(Empty {})),

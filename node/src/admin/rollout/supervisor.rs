@@ -11,10 +11,10 @@ use diwan_wire_admin::ApiError;
 use diwan_wire_admin::lanes::{LaneRecord, LaneState};
 use tokio::time::{Instant, sleep};
 
+use super::Rollouts;
 use super::lanes::evaluate_condition;
 use super::observation::observe_cluster;
 use super::{change_rules, store_rules};
-use crate::admin::Admin;
 
 const DRAIN_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause grows with the time of an observation, which reads the whole registry.
@@ -22,23 +22,23 @@ const DRAIN_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const CONDITION_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns whether this node leads the registry's log. With an external log store, all nodes act.
-pub(super) fn is_supervisor(admin: &Admin) -> bool {
-    let report = admin.monitor.own_report();
+pub(super) fn is_supervisor(rollouts: &Rollouts) -> bool {
+    let report = rollouts.monitor.own_report();
     let log = report.logs.get(diwan_service_registry::role::ROLE.logs[0]);
     let is_leader = log.is_some_and(|log| log.leader.as_ref() == Some(&report.name));
-    (is_leader || admin.logs.is_some()) && !admin.view.is_paused()
+    (is_leader || rollouts.has_external_logs) && !rollouts.view.is_paused()
 }
 
-pub(super) async fn follow_drains(admin: Admin) {
-    let mut changes = admin.routing.watch();
+pub(super) async fn follow_drains(rollouts: Rollouts) {
+    let mut changes = rollouts.routing.watch();
     while changes
         .wait_for(|it| !it.rules().drains.is_empty())
         .await
         .is_ok()
     {
         let started = Instant::now();
-        if is_supervisor(&admin)
-            && let Err(error) = advance_drains(&admin, &admin.routing.current()).await
+        if is_supervisor(&rollouts)
+            && let Err(error) = advance_drains(&rollouts, &rollouts.routing.current()).await
         {
             tracing::debug!(%error, "cannot store the progress of the drains");
         }
@@ -46,10 +46,10 @@ pub(super) async fn follow_drains(admin: Admin) {
     }
 }
 
-async fn advance_drains(admin: &Admin, routing: &Routing) -> Result<(), ApiError> {
+async fn advance_drains(rollouts: &Rollouts, routing: &Routing) -> Result<(), ApiError> {
     let drains = &routing.rules().drains;
     let hosts = drains.iter().flat_map(Drain::observed_hosts);
-    let report = observe_cluster(admin, routing, Some(hosts.collect())).await;
+    let report = observe_cluster(rollouts, routing, Some(hosts.collect())).await;
 
     let advanced = Vec::from_iter(
         drains
@@ -60,7 +60,7 @@ async fn advance_drains(admin: &Admin, routing: &Routing) -> Result<(), ApiError
         drains: advanced.iter().flatten().cloned().collect(),
         ..Rules::clone(routing.rules())
     };
-    if !store_rules(admin, routing, &rules).await? {
+    if !store_rules(rollouts, routing, &rules).await? {
         return Ok(());
     }
 
@@ -80,32 +80,35 @@ async fn advance_drains(admin: &Admin, routing: &Routing) -> Result<(), ApiError
     Ok(())
 }
 
-pub(super) async fn follow_abort_conditions(admin: Admin) {
-    let mut changes = admin.routing.watch();
+pub(super) async fn follow_abort_conditions(rollouts: Rollouts) {
+    let mut changes = rollouts.routing.watch();
     while changes
         .wait_for(|it| !it.rules().lanes.is_empty())
         .await
         .is_ok()
     {
         sleep(CONDITION_INTERVAL).await;
-        if !is_supervisor(&admin) {
+        if !is_supervisor(&rollouts) {
             continue;
         }
 
-        for record in &admin.routing.current().rules().lanes {
+        for record in &rollouts.routing.current().rules().lanes {
             // The lane's status reports a condition that cannot be evaluated.
-            if let Err(error) = abort_if_condition_holds(&admin, record).await {
+            if let Err(error) = abort_if_condition_holds(&rollouts, record).await {
                 tracing::debug!(lane = record.lane.name, %error, "cannot check the abort condition");
             }
         }
     }
 }
 
-async fn abort_if_condition_holds(admin: &Admin, record: &LaneRecord) -> Result<(), ApiError> {
+async fn abort_if_condition_holds(
+    rollouts: &Rollouts,
+    record: &LaneRecord,
+) -> Result<(), ApiError> {
     let (Some(condition), LaneState::Active) = (&record.lane.abort_when, record.state) else {
         return Ok(());
     };
-    let Some(value) = evaluate_condition(admin, condition).await? else {
+    let Some(value) = evaluate_condition(rollouts, condition).await? else {
         return Ok(());
     };
 
@@ -113,7 +116,7 @@ async fn abort_if_condition_holds(admin: &Admin, record: &LaneRecord) -> Result<
     let reason = format!("{condition} had the value {value}");
     tracing::warn!(lane = name, reason, "aborting a lane");
 
-    change_rules(admin, &|rules| {
+    change_rules(rollouts, &|rules| {
         // An operator may have changed the lane during the evaluation.
         if rules.lane(name)? != record {
             return Ok(());

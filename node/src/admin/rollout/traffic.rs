@@ -21,9 +21,9 @@ use diwan_wire_admin::lanes::{
 use diwan_wire_admin::proxies::ProxyStatusList;
 use tokio::time::sleep;
 
+use super::Rollouts;
 use super::observation::query_other_nodes;
 use super::supervisor::is_supervisor;
-use crate::admin::Admin;
 use crate::admin::reader::read_role_route;
 
 /// Class name of the request for the reports that a node has received.
@@ -38,10 +38,11 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    pub(super) async fn collect(admin: &Admin) -> Result<Self, ApiError> {
+    pub(super) async fn collect(rollouts: &Rollouts) -> Result<Self, ApiError> {
         let path = "/registry/v1/proxies?limit=100000";
-        let ProxyStatusList { proxies, .. } = read_role_route(admin, "registry", path).await?;
-        let reports = newest_reports(collect_reports(admin).await);
+        let ProxyStatusList { proxies, .. } =
+            read_role_route(&rollouts.roles, "registry", path).await?;
+        let reports = newest_reports(collect_reports(rollouts).await);
 
         Ok(Self {
             has_proxy: !proxies.is_empty(),
@@ -94,49 +95,52 @@ pub(super) fn member_scopes<'a>(
     scopes.collect()
 }
 
-pub(super) fn serve_reports(admin: &Admin) {
-    let rollouts = admin.rollouts.clone();
+pub(super) fn serve_reports(rollouts: &Rollouts) {
+    let rollouts = rollouts.clone();
     let handler = move |_: Bytes, reply: ServiceReply| {
-        let reports = rollouts.reports.lock().current_reports(unix_ms());
+        let reports = rollouts.local.reports.lock().current_reports(unix_ms());
         reply.send(serde_json::to_vec(&reports).unwrap_or_default().into());
     };
-    admin.node.serve(REPORTS_CLASS, Arc::new(handler));
+    rollouts.node.serve(REPORTS_CLASS, Arc::new(handler));
 }
 
 /// A node that does not respond is skipped, because its applications report to another one.
-async fn collect_reports(admin: &Admin) -> Vec<ReceivedReport> {
-    let responses = query_other_nodes::<Vec<ReceivedReport>>(admin, REPORTS_CLASS).await;
-    let mut reports = admin.rollouts.reports.lock().current_reports(unix_ms());
+async fn collect_reports(rollouts: &Rollouts) -> Vec<ReceivedReport> {
+    let responses = query_other_nodes::<Vec<ReceivedReport>>(rollouts, REPORTS_CLASS).await;
+    let mut reports = rollouts.local.reports.lock().current_reports(unix_ms());
     reports.extend(responses.into_iter().flatten().flatten());
     reports
 }
 
 /// Keeps the figures of the active lanes current on the supervising node.
-pub(super) async fn measure_lanes(admin: Admin) {
+pub(super) async fn measure_lanes(rollouts: Rollouts) {
     loop {
-        let measurements = measure_active_lanes(&admin).await;
-        *admin.rollouts.measurements.lock() = measurements.unwrap_or_default();
+        let measurements = measure_active_lanes(&rollouts).await;
+        *rollouts.local.measurements.lock() = measurements.unwrap_or_default();
         sleep(MEASUREMENT_INTERVAL).await;
     }
 }
 
-async fn measure_active_lanes(admin: &Admin) -> Option<BTreeMap<String, Measurement>> {
-    let routing = admin.routing.current();
-    if routing.rules().lanes.is_empty() || !is_supervisor(admin) {
+async fn measure_active_lanes(rollouts: &Rollouts) -> Option<BTreeMap<String, Measurement>> {
+    let routing = rollouts.routing.current();
+    if routing.rules().lanes.is_empty() || !is_supervisor(rollouts) {
         return None;
     }
 
-    let traffic = Traffic::collect(admin).await.ok()?;
+    let traffic = Traffic::collect(rollouts).await.ok()?;
     let mut registrations = Vec::new();
     if !traffic.reports.is_empty() {
-        let registry = admin.roles.iter().find(|it| it.role.name == "registry")?;
+        let registry = rollouts
+            .roles
+            .iter()
+            .find(|it| it.role.name == "registry")?;
         let query = ConnectionQuery::default();
         registrations = registry.running.get()?.connections(&query).await;
     }
 
     let records = routing.rules().lanes.iter();
     let active = records.filter(|record| record.state == LaneState::Active);
-    let mut previous = admin.rollouts.measurements.lock().clone();
+    let mut previous = rollouts.local.measurements.lock().clone();
     let measurements = active.map(|record| {
         let name = &record.lane.name;
         let mut scopes = member_scopes(&routing, name, registrations.iter());
@@ -150,8 +154,8 @@ async fn measure_active_lanes(admin: &Admin) -> Option<BTreeMap<String, Measurem
     Some(measurements.collect())
 }
 
-pub(crate) fn read_lane_metrics(admin: &Admin, readings: &Readings) {
-    for (lane, Measurement { figures, .. }) in &*admin.rollouts.measurements.lock() {
+pub(crate) fn read_lane_metrics(rollouts: &Rollouts, readings: &Readings) {
+    for (lane, Measurement { figures, .. }) in &*rollouts.local.measurements.lock() {
         add_summary(readings, lane, "diwan_lane", &figures.traffic);
         add_summary(readings, lane, "diwan_lane_base", &figures.base_traffic);
         readings.add(

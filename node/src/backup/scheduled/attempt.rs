@@ -18,7 +18,7 @@ use super::store::{EncryptedStore, Store};
 use super::worker::{Outcome, Progress, ProgressReader, ProgressWriter};
 use super::{ScheduledBackups, retention, source};
 use crate::backup::{CHUNK_BYTES, record_completion};
-use crate::machine_with_files;
+use crate::roles::machine_with_files;
 
 /// Maximum time to wait for a leader that confirms the record.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);

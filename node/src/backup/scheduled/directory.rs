@@ -14,9 +14,9 @@ use jiff::Timestamp;
 
 use super::name::{BackupName, UploadName, is_cluster_directory, parse_directory_name};
 use super::retention::complete_backups;
-use super::settings::Destination;
 use super::store::{self, Store};
 use super::timeline::{Shortfall, Timeline, merge_ranges};
+use crate::settings::backup::Destination;
 
 /// The reason why a directory of scheduled backups cannot be used for a restore.
 #[derive(Debug, thiserror::Error)]

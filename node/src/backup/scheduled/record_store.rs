@@ -14,7 +14,7 @@ use super::record::Record;
 use super::uploads::Chain;
 use super::verification::Verification;
 use crate::cluster::monitor::Monitor;
-use crate::meta::{self, PutError, Registers};
+use crate::logs::meta::{self, PutError, Registers};
 
 const RECORD_KEY: &str = "diwan.backup";
 const CHAIN_KEY: &str = "diwan.backup.uploads";

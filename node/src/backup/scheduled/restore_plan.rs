@@ -15,10 +15,10 @@ use super::directory::{
 };
 use super::name::{BackupName, UploadName, parse_directory_name};
 use super::prefetch::PrefetchingStore;
-use super::settings::Destination;
 use super::timeline::{Shortfall, Timeline};
 use crate::backup::CHUNK_BYTES;
-use crate::machine_with_files;
+use crate::roles::machine_with_files;
+use crate::settings::backup::Destination;
 
 /// A site that was cut off can still write for a while after the site that has taken over.
 const OLD_SITE_MS_MAX: u64 = 3_600_000;

@@ -11,8 +11,8 @@ use diwan_storage_runtime::NodeHandle;
 
 use super::assessment::Assessment;
 use super::report::HealthReport;
-use crate::ROLES;
-use crate::transport::Transport;
+use crate::roles::ROLES;
+use crate::settings::transport::Transport;
 
 /// Duration of [`WithoutMajority::Pause`]. SOFARegistry's client reconnects within this time.
 const PORT_PAUSE_DURATION: Duration = Duration::from_secs(6);

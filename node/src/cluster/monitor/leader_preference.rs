@@ -10,7 +10,7 @@ use diwan_storage_raft::{PeerId, Priority};
 
 use super::assessment::Peers;
 use super::report::HealthReport;
-use crate::all_logs;
+use crate::roles::all_logs;
 
 /// Interval between two checks of the candidates. It is longer than that of their reports.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -177,7 +177,7 @@ mod tests {
     use super::super::assessment::PeerState;
     use super::super::report::LogHealth;
     use super::*;
-    use crate::cluster::zones::Placement;
+    use crate::settings::Placement;
 
     const LEADER: &str = "leader:1";
     const FOLLOWER: &str = "follower:1";

@@ -33,7 +33,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::PROBE_TIMEOUT;
-use super::zones::Placement;
+use crate::settings::Placement;
 use crate::settings::shared::{SharedSettings, describe_differences};
 pub(crate) use assessment::STALLED_AFTER;
 use assessment::{Assessment, Peers};

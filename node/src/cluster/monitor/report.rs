@@ -8,7 +8,7 @@ use diwan_storage_runtime::GroupMetrics;
 use serde::{Deserialize, Serialize};
 
 use super::recovery_intent::RecoveryIntent;
-use crate::cluster::zones::Placement;
+use crate::settings::Placement;
 use crate::settings::shared::SharedSettings;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use diwan_storage_runtime::NodeHandle;
 use super::{GroupPlan, RecoveryError, Reports};
 use crate::cluster::new_members::{NewMembers, wait_for_confirmed_leader};
 use crate::cluster::{LeaderRequest, REQUEST_TIMEOUT, execute_on_member, probe_nodes};
-use crate::raft_operation::{Operation, peer_names};
+use crate::logs::raft_operation::{Operation, peer_names};
 
 async fn send_step(
     node: &NodeHandle,

@@ -18,7 +18,7 @@ use super::conflict::GroupHistory;
 use super::monitor::{Monitor, RecoveryIntent};
 use super::new_members::catch_up;
 use super::{NodeReport, REQUEST_TIMEOUT, RETRY_INTERVAL, RequestError, probe_nodes};
-use crate::raft_operation::peer_names;
+use crate::logs::raft_operation::peer_names;
 use execution::{enter_epoch, replace_members};
 
 /// Time within which a voter must respond. One that has just started may not be connected yet, and

@@ -9,7 +9,7 @@ use std::path::Path;
 use diwan_storage_backup::{BackupError, FileStore, Keys, read_decrypted, write_encrypted};
 use diwan_storage_objects::{Bucket, BucketOptions};
 
-use super::settings::Destination;
+use crate::settings::backup::Destination;
 use bucket::BucketStore;
 use directory::DirectoryStore;
 

@@ -3,7 +3,7 @@
 use diwan_storage_backup::{LogIndexes, Mark, UploadId, UploadLink};
 use serde::{Deserialize, Serialize};
 
-use crate::audit::Positions;
+use crate::access::audit::Positions;
 use crate::backup::scheduled::record::{EXTRA_BACKUPS_PER_INTERVAL_MAX, Record};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
