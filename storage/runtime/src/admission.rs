@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
+use diwan_core_timer::LogRateLimiter;
 use diwan_storage_raft::ErrorCode;
 use diwan_storage_replica::hello::ClusterToken;
 use diwan_wire_jraft::Message;
@@ -91,6 +92,7 @@ pub(crate) struct Admission {
     pub(crate) handshakes_failed: Cell<u64>,
     /// The nodes whose last complete handshake has rejected this node's token.
     token_rejected_by: RefCell<BTreeSet<String>>,
+    /// Keeps unauthenticated peers from flooding the log.
     log_limit: LogRateLimiter,
 }
 
@@ -105,7 +107,7 @@ impl Admission {
             handshakes_rejected: Cell::default(),
             handshakes_failed: Cell::default(),
             token_rejected_by: RefCell::default(),
-            log_limit: LogRateLimiter::default(),
+            log_limit: LogRateLimiter::new(1, Duration::from_secs(1)),
         }
     }
 
@@ -121,7 +123,7 @@ impl Admission {
         if let Some(filter) = &self.filter {
             filter.record_rejection();
         }
-        if is_first && let Some(unlogged) = self.log_limit.allow_line() {
+        if is_first && let Some(unlogged) = self.log_limit.allow_line(Instant::now()) {
             tracing::warn!(%from, unlogged, "rejected a request on the node port: {reason}");
         }
     }
@@ -144,7 +146,7 @@ impl Admission {
     /// logged.
     pub(crate) fn record_unauthenticated_request(&self, from: SocketAddr, is_first: bool) {
         increment(&self.unauthenticated_rejected);
-        if is_first && let Some(unlogged) = self.log_limit.allow_line() {
+        if is_first && let Some(unlogged) = self.log_limit.allow_line(Instant::now()) {
             tracing::warn!(%from, unlogged, "rejected a request on the node port: {UNPROVED_TEXT}");
         }
     }
@@ -156,7 +158,7 @@ impl Admission {
         reason: &dyn std::fmt::Display,
     ) {
         increment(&self.handshakes_rejected);
-        if let Some(unlogged) = self.log_limit.allow_line() {
+        if let Some(unlogged) = self.log_limit.allow_line(Instant::now()) {
             tracing::warn!(%from, unlogged, "rejected the handshake of another node: {reason}");
         }
     }
@@ -213,30 +215,6 @@ pub(crate) fn request_group_index(node: &Node, message: &Message) -> Option<usiz
         .or_else(|| node.group_index_of(group))
 }
 
-/// Rate limiter that keeps unauthenticated peers from flooding the log.
-#[derive(Default)]
-struct LogRateLimiter {
-    last_logged_at: Cell<Option<Instant>>,
-    unlogged: Cell<u64>,
-}
-
-impl LogRateLimiter {
-    /// Returns the number of suppressed lines if a line may be logged now, otherwise `None`.
-    fn allow_line(&self) -> Option<u64> {
-        let now = Instant::now();
-        let elapsed = self
-            .last_logged_at
-            .get()
-            .map(|last| now.duration_since(last));
-        if elapsed.is_some_and(|elapsed| elapsed < Duration::from_secs(1)) {
-            increment(&self.unlogged);
-            return None;
-        }
-        self.last_logged_at.set(Some(now));
-        Some(self.unlogged.take())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
@@ -281,16 +259,5 @@ mod tests {
                 "{caller:?} {group_index:?}"
             );
         }
-    }
-
-    #[test]
-    fn log_limiter_allows_one_line_per_second() {
-        let limit = LogRateLimiter::default();
-        assert_eq!(limit.allow_line(), Some(0));
-        assert_eq!((limit.allow_line(), limit.allow_line()), (None, None));
-        limit
-            .last_logged_at
-            .set(Instant::now().checked_sub(Duration::from_secs(2)));
-        assert_eq!(limit.allow_line(), Some(2));
     }
 }

@@ -132,7 +132,7 @@ pub struct Configuration {
     nodes: Option<ClusterNodes>,
     members: Arc<MemberCache>,
     connections: Arc<ConnectionTable>,
-    rejection_log: Arc<rejections::LogRateLimiter>,
+    rejection_log: Arc<rejections::RejectionLog>,
     message_cache: Arc<MessageCache>,
     pacer: Arc<NotificationPacer>,
     rejections: Arc<Rejections>,

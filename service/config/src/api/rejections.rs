@@ -8,8 +8,8 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
+use diwan_core_timer::LogRateLimiter;
 use diwan_wire_nacos::Code;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Maximum number of rejections that are logged in one [`LOG_PERIOD`].
@@ -17,17 +17,19 @@ const LOG_LINES_MAX: u32 = 20;
 const LOG_PERIOD: Duration = Duration::from_secs(60);
 
 /// Limits the log lines about rejections, so that a client that retries cannot fill the log.
-#[derive(Debug, Default)]
-pub(super) struct LogRateLimiter(Mutex<Option<(Instant, u32)>>);
+#[derive(Debug)]
+pub(super) struct RejectionLog(LogRateLimiter);
 
-impl LogRateLimiter {
+impl Default for RejectionLog {
+    fn default() -> Self {
+        Self(LogRateLimiter::new(LOG_LINES_MAX, LOG_PERIOD))
+    }
+}
+
+impl RejectionLog {
     /// Counts a line, and returns whether it may be written.
     pub(super) fn try_log_line(&self) -> bool {
-        let mut period = self.0.lock();
-        period.take_if(|(start, _)| start.elapsed() >= LOG_PERIOD);
-        let (_, lines) = period.get_or_insert_with(|| (Instant::now(), 0));
-        *lines = lines.saturating_add(1);
-        *lines <= LOG_LINES_MAX
+        self.0.allow_line(Instant::now().into_std()).is_some()
     }
 }
 

@@ -360,8 +360,7 @@ impl Service for Quotas {
     }
 
     fn snapshot(state: &State<Self>) -> SnapshotWriter {
-        let frozen = state.lock().clone();
-        Box::new(move |out: &mut dyn io::Write| Ok(serde_json::to_writer(out, &frozen)?))
+        json::write_snapshot(state.lock().clone())
     }
 
     fn restore(
@@ -370,6 +369,6 @@ impl Service for Quotas {
         events: &mut Vec<()>,
     ) -> io::Result<Self> {
         events.push(());
-        Ok(serde_json::from_reader(io::BufReader::new(input))?)
+        json::read_snapshot(input)
     }
 }

@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use diwan_core_platform::evict_cached_pages;
+use diwan_core_timer::BytePacer;
 use diwan_storage_wal::{OsFile, Reader};
 use tokio::sync::oneshot;
 
@@ -26,8 +27,6 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The pause after a round of the presence check is this many times as long as the round.
 const PAUSE_PER_ROUND: u32 = 50;
-/// Number of bytes after which the scrub pauses.
-const BURST_BYTES: u64 = 256 << 10;
 
 /// Settings of the scrub.
 #[derive(Clone, Copy, Debug)]
@@ -258,19 +257,18 @@ impl NodeHandle {
     }
 
     fn run_scrub(&self, interval: Duration, bytes_per_second: u64) {
-        let mut pacer = ScrubThrottle {
+        let mut throttle = ScrubThrottle {
             damage: self.damage.clone(),
-            bytes_per_second,
-            burst_bytes: 0,
+            pacer: BytePacer::new(bytes_per_second),
         };
 
         // Until the logs are replayed, the states do not list their newest files.
         thread::sleep(CHECK_INTERVAL_MIN);
         while let Some(inventory) = self.file_inventory() {
             let started = Instant::now();
-            self.scrub_wals(&inventory, &mut pacer);
+            self.scrub_wals(&inventory, &mut throttle);
             for group in &inventory.groups {
-                self.scrub_group(group, &mut pacer);
+                self.scrub_group(group, &mut throttle);
             }
             self.damage.count_pass();
             tracing::debug!(took = ?started.elapsed(), "scrub pass completed");
@@ -285,11 +283,11 @@ impl NodeHandle {
         }
     }
 
-    fn scrub_wals(&self, inventory: &FileInventory, pacer: &mut ScrubThrottle) {
+    fn scrub_wals(&self, inventory: &FileInventory, throttle: &mut ScrubThrottle) {
         for (reader, directory) in inventory.wals.iter().zip(self.wal_directories.iter()) {
             for (sequence, file) in reader.segment_files() {
                 let path = directory.join(file);
-                match reader.verify_segment(sequence, |bytes| pacer.throttle_read(bytes)) {
+                match reader.verify_segment(sequence, |bytes| throttle.throttle_read(bytes)) {
                     // A file that was damaged may have been recycled since.
                     Ok(()) if path.exists() => self.damage.dismiss(&path),
                     Ok(()) => {}
@@ -303,11 +301,13 @@ impl NodeHandle {
         }
     }
 
-    fn scrub_group(&self, group: &GroupFiles, pacer: &mut ScrubThrottle) {
+    fn scrub_group(&self, group: &GroupFiles, throttle: &mut ScrubThrottle) {
         for &index in &group.snapshots {
             let verified =
                 snapshot::open_verified_state(&group.directory, index).and_then(|mut state| {
-                    read_chunks(&mut state, |chunk| pacer.throttle_read(chunk.len() as u64))
+                    read_chunks(&mut state, |chunk| {
+                        throttle.throttle_read(chunk.len() as u64)
+                    })
                 });
             if verified.is_err() {
                 self.inspect_snapshot(&group.name, index);
@@ -318,13 +318,13 @@ impl NodeHandle {
         let stored = attachments::list_sizes(&group.directory).unwrap_or_default();
         for name in stored.keys().take_while(|_| !self.tasks.is_closed()) {
             let path = attachments::attachment_path(&group.directory, name);
-            if scrub_file(&path, pacer).is_err() {
+            if scrub_file(&path, throttle).is_err() {
                 self.inspect_attachment(&group.name, name);
             }
         }
 
         for path in attachments::tiered_copies(&group.directory) {
-            if let Err(error) = scrub_file(&path, pacer)
+            if let Err(error) = scrub_file(&path, throttle)
                 && let Some(problem) = describe_damage(&error)
                 && path.exists()
             {
@@ -339,8 +339,8 @@ impl NodeHandle {
     }
 }
 
-fn scrub_file(path: &Path, pacer: &mut ScrubThrottle) -> io::Result<()> {
-    verify_attachment(path, |bytes| pacer.throttle_read(bytes))?;
+fn scrub_file(path: &Path, throttle: &mut ScrubThrottle) -> io::Result<()> {
+    verify_attachment(path, |bytes| throttle.throttle_read(bytes))?;
 
     // Old files must not displace the page cache, and the next pass must read the disk.
     let _ = evict_cached_pages(&File::open(path)?);
@@ -350,19 +350,12 @@ fn scrub_file(path: &Path, pacer: &mut ScrubThrottle) -> io::Result<()> {
 /// Limits the read rate of the scrub, and counts its bytes.
 struct ScrubThrottle {
     damage: DamageList,
-    bytes_per_second: u64,
-    burst_bytes: u64,
+    pacer: BytePacer,
 }
 
 impl ScrubThrottle {
     fn throttle_read(&mut self, bytes: u64) {
         self.damage.count_scrubbed(bytes);
-        self.burst_bytes += bytes;
-
-        if self.burst_bytes >= BURST_BYTES {
-            let pause_us = self.burst_bytes * 1_000_000 / self.bytes_per_second.max(1);
-            thread::sleep(Duration::from_micros(pause_us));
-            self.burst_bytes = 0;
-        }
+        thread::sleep(self.pacer.pause_after(bytes));
     }
 }
