@@ -13,8 +13,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::announcement::Announcement;
-use super::driver::{Driver, Input};
+use super::driver::Driver;
 use super::event::{RegistryEvents, RegistryStats};
+use super::input::Input;
 use super::state::{GuardRule, Identity, Purpose, RegistId};
 use super::zookeeper::{self, ZooKeeper};
 use crate::SetupError;

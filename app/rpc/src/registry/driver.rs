@@ -1,7 +1,6 @@
 //! The task that drives the registry state machine with a clock and a connection. It runs on a
 //! shared network worker.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,52 +9,20 @@ use std::time::Duration;
 use diwan_core_clock::unix_ms;
 use diwan_core_net::Workers;
 use diwan_core_net::bolt::{Client, ClientEvent, ClientOptions, Handler, HandlerFactory};
-use diwan_core_random::random;
-use diwan_wire_registry::{ReceivedData, RegisterResponse};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
-use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::client::{ProviderLists, RegistryOptions, Servers};
-use super::dial::{ConnectStep, ServerRotation};
+use super::dial::ConnectStep;
+use super::driver_base::DriverBase;
 use super::event::{RegistryEvent, RegistryStats};
 use super::exchange::{PushHandler, send_registration};
+use super::input::Input;
 use super::provider_lists::ListPublisher;
-use super::servers::{ServerListError, fetch_server_list, resolve_servers};
-use super::state::{Config, Now, Purpose, RegistId, RegistryStateMachine, Ticket};
+use super::servers::{fetch_server_list, resolve_servers};
+use super::state::{Config, Now, RegistryStateMachine};
 use super::zookeeper::ZooKeeper;
-use crate::client::Provider;
-
-/// Interval at which a client with no remaining handles checks whether it is still needed.
-pub(super) const ABANDONED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A message to the driver task.
-pub(super) enum Input {
-    Register {
-        id: RegistId,
-        service: String,
-        purpose: Purpose,
-    },
-    Unregister {
-        id: RegistId,
-        done_sender: Option<oneshot::Sender<bool>>,
-    },
-    Servers(Result<Vec<SocketAddr>, ServerListError>),
-    /// Result of connecting to a ZooKeeper server.
-    Dialed(SocketAddr, Result<TcpStream, String>),
-    /// An event of the connection with the given number.
-    Connection(u64, ClientEvent),
-    Pushed(u64, ReceivedData),
-    PushRefused(String),
-    Response(Ticket, Result<RegisterResponse, String>),
-    /// Result of resolving a list: the service, the list's number, the valid providers, and errors
-    /// for the invalid entries.
-    ListResolved(String, u64, Vec<Provider>, Vec<String>),
-    SnapshotWritten(Result<(), String>),
-    /// The last client handle was dropped.
-    Abandoned,
-}
 
 enum LinkState {
     /// Waiting until this time before the next attempt.
@@ -68,16 +35,11 @@ enum LinkState {
 pub(super) struct Driver {
     options: RegistryOptions,
     inputs: mpsc::UnboundedSender<Input>,
-    display: ListPublisher,
+    base: DriverBase,
     state: RegistryStateMachine,
-    started_at: Instant,
-    dial: ServerRotation,
     link: LinkState,
     /// Number of the newest connection.
     connection: u64,
-    /// Callers that are waiting for a deregistration to complete.
-    deregistration_waiters: BTreeMap<RegistId, oneshot::Sender<bool>>,
-    abandoned: bool,
 }
 
 impl Driver {
@@ -94,25 +56,21 @@ impl Driver {
             ..Config::default()
         };
 
-        let (display, saved) = ListPublisher::new(&options, inputs.clone(), lists, stats);
+        let (publisher, saved) = ListPublisher::new(&options, inputs.clone(), lists, stats);
         Self {
             state: RegistryStateMachine::new(config, saved),
             options,
             inputs,
-            display,
-            started_at: Instant::now(),
-            dial: ServerRotation::default(),
+            base: DriverBase::new(publisher),
             link: LinkState::Waiting(Duration::ZERO),
             connection: 0,
-            deregistration_waiters: BTreeMap::new(),
-            abandoned: false,
         }
     }
 
     pub(super) async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<Input>) {
         loop {
             self.advance();
-            if self.abandoned && self.is_unused() {
+            if self.base.is_unused(self.state.publisher_count()) {
                 return;
             }
 
@@ -128,34 +86,18 @@ impl Driver {
 
     fn now(&self) -> Now {
         Now {
-            monotonic: self.started_at.elapsed(),
+            monotonic: self.base.now(),
             unix_ms: i64::try_from(unix_ms()).unwrap_or(i64::MAX),
         }
     }
 
-    /// Returns true if there are no subscribers and no publications.
-    fn is_unused(&self) -> bool {
-        !self.display.has_subscribers() && self.state.publisher_count() == 0
-    }
-
     fn time_until_next_deadline(&self) -> Duration {
-        let link = match self.link {
+        let next_attempt = match self.link {
             LinkState::Waiting(until) => Some(until),
             _ => None,
         };
-
-        let now = self.started_at.elapsed();
-        let check = self.abandoned.then_some(now + ABANDONED_CHECK_INTERVAL);
-        let deadlines = [
-            link,
-            self.display.deadline(),
-            check,
-            self.state.next_deadline(),
-        ];
-        let next = deadlines.into_iter().flatten().min();
-        next.map_or(Duration::from_secs(3600), |deadline| {
-            deadline.saturating_sub(now)
-        })
+        self.base
+            .time_until_next_deadline(next_attempt, self.state.next_deadline())
     }
 
     /// Applies one input from the client's handles, the connection or a background task.
@@ -169,18 +111,18 @@ impl Driver {
                 purpose,
             } => self.state.register(id, &service, purpose, now),
             Input::Unregister { id, done_sender } => {
-                if let Some(done_sender) = done_sender {
-                    self.deregistration_waiters.insert(id.clone(), done_sender);
-                }
+                self.base.notify_when_ended(&id, done_sender);
                 self.state.unregister(&id, now);
             }
-            Input::Servers(servers) => self.on_servers(servers, now),
+            Input::Servers(servers) => {
+                self.link = LinkState::Waiting(self.base.on_servers(servers))
+            }
             Input::Connection(sequence, event) if sequence == self.connection => {
                 self.on_connection_event(event, now);
             }
             Input::Pushed(sequence, push) if sequence == self.connection => {
                 if let Err(error) = self.state.on_push(push, now) {
-                    self.display.emit_event(&RegistryEvent::PushRefused {
+                    self.base.publisher.emit_event(&RegistryEvent::PushRefused {
                         reason: error.to_string(),
                     });
                 }
@@ -190,15 +132,17 @@ impl Driver {
             // Only the ZooKeeper driver uses this input.
             Input::Dialed(..) => {}
             Input::PushRefused(reason) => self
-                .display
+                .base
+                .publisher
                 .emit_event(&RegistryEvent::PushRefused { reason }),
             Input::Response(ticket, response) => self.state.on_response(&ticket, response, now),
             Input::ListResolved(service, sequence, providers, unreadable) => {
-                self.display
+                self.base
+                    .publisher
                     .on_list_resolved(&service, sequence, providers, unreadable);
             }
-            Input::SnapshotWritten(result) => self.display.on_snapshot_written(result),
-            Input::Abandoned => self.abandoned = true,
+            Input::SnapshotWritten(result) => self.base.publisher.on_snapshot_written(result),
+            Input::Abandoned => self.base.is_abandoned = true,
         }
     }
 
@@ -219,25 +163,18 @@ impl Driver {
             }
         }
 
-        for shown in self.state.take_changed_lists() {
-            self.display.deliver_list(shown);
-        }
-        for event in self.state.take_events() {
-            self.display.emit_event(&event);
-        }
-
-        for (id, is_confirmed) in self.state.take_ended() {
-            if let Some(done_sender) = self.deregistration_waiters.remove(&id) {
-                let _ = done_sender.send(is_confirmed);
-            }
-        }
-
-        self.display
+        self.base.deliver_outputs(
+            self.state.take_changed_lists(),
+            self.state.take_events(),
+            self.state.take_ended(),
+        );
+        self.base
+            .publisher
             .write_snapshot_if_due(self.state.lists(), now.monotonic);
     }
 
     fn take_connect_step(&mut self) {
-        match self.dial.next_step() {
+        match self.base.dial.next_step() {
             ConnectStep::FetchServers => {
                 let servers = self.options.servers.clone();
                 let inputs = self.inputs.clone();
@@ -271,25 +208,6 @@ impl Driver {
             .filter_map(|(key, value)| Some(format!("{key}={}", encode_query_value(value?))))
             .collect();
         text.join("&")
-    }
-
-    fn on_servers(&mut self, servers: Result<Vec<SocketAddr>, ServerListError>, now: Now) {
-        let servers = servers.unwrap_or_else(|error| {
-            let reason = error.to_string();
-            self.display
-                .emit_event(&RegistryEvent::NoServers { reason });
-            Vec::new()
-        });
-
-        let wait = if servers.is_empty() {
-            // Retry the previously known servers after a backoff.
-            self.dial.on_attempt_failed(random())
-        } else {
-            Duration::ZERO
-        };
-
-        self.dial.set_servers(servers, random());
-        self.link = LinkState::Waiting(now.monotonic + wait);
     }
 
     fn connect(&mut self, addr: SocketAddr) {
@@ -337,23 +255,17 @@ impl Driver {
                     }
                 }
 
-                self.dial.on_connected();
-                self.display.emit_event(&RegistryEvent::Connected { addr });
+                self.base.on_connected(addr);
                 self.state.on_connected(now);
             }
             ClientEvent::ConnectFailed(addr, reason) => {
-                self.display
-                    .emit_event(&RegistryEvent::ConnectFailed { addr, reason });
-                let wait = self.dial.on_attempt_failed(random());
-                self.link = LinkState::Waiting(now.monotonic + wait);
+                self.link = LinkState::Waiting(self.base.on_connect_failed(addr, reason));
             }
             ClientEvent::Closed(addr, reason) => {
-                self.display
-                    .emit_event(&RegistryEvent::Lost { addr, reason });
+                let next_attempt = self.base.on_connection_lost(addr, reason);
                 self.state.on_disconnected();
-                let wait = self.dial.on_connection_lost(addr, random());
                 // Drop the client, which would otherwise reconnect to the same server.
-                self.link = LinkState::Waiting(now.monotonic + wait);
+                self.link = LinkState::Waiting(next_attempt);
             }
         }
     }

@@ -10,7 +10,7 @@ use diwan_wire_registry::{
 };
 use tokio::sync::mpsc;
 
-use super::driver::Input;
+use super::input::Input;
 use super::state::Ticket;
 
 /// Timeout of a registration request.

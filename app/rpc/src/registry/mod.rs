@@ -13,10 +13,12 @@ mod announcement;
 mod client;
 mod dial;
 mod driver;
+mod driver_base;
 #[cfg(feature = "dubbo")]
 mod dubbo;
 mod event;
 mod exchange;
+mod input;
 mod provider_lists;
 mod servers;
 mod snapshot;

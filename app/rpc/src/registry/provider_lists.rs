@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 
 use super::announcement::{needs_lookup, parse_provider_entry};
 use super::client::{ProviderLists, RegistryOptions};
-use super::driver::Input;
 use super::event::{RegistryEvent, RegistryEvents, RegistryStats};
+use super::input::Input;
 use super::snapshot;
 use super::state::{DeliverableList, Instances, ServiceLists};
 use crate::client::Provider;

@@ -1,24 +1,22 @@
 //! The task that drives the ZooKeeper session with a clock and a connection. It runs on a shared
 //! network worker.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_core_random::random;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 
 use super::super::client::{ProviderLists, RegistryOptions};
-use super::super::dial::{ConnectStep, ServerRotation};
-use super::super::driver::{ABANDONED_CHECK_INTERVAL, Input};
-use super::super::event::{RegistryEvent, RegistryStats};
+use super::super::dial::ConnectStep;
+use super::super::driver_base::DriverBase;
+use super::super::event::RegistryStats;
+use super::super::input::Input;
 use super::super::provider_lists::ListPublisher;
-use super::super::servers::{ServerListError, resolve_servers};
-use super::super::state::RegistId;
+use super::super::servers::resolve_servers;
 use super::ZooKeeper;
 use super::connection::Connection;
 use super::state::{Config, SessionStateMachine};
@@ -53,14 +51,9 @@ impl LinkState {
 pub(in super::super) struct Driver {
     servers: Vec<String>,
     inputs: mpsc::UnboundedSender<Input>,
-    display: ListPublisher,
+    base: DriverBase,
     state: SessionStateMachine,
-    started_at: Instant,
-    dial: ServerRotation,
     link: LinkState,
-    /// Callers that are waiting for a deregistration to complete.
-    deregistration_waiters: BTreeMap<RegistId, oneshot::Sender<bool>>,
-    abandoned: bool,
 }
 
 impl Driver {
@@ -80,27 +73,20 @@ impl Driver {
             in_flight_max: IN_FLIGHT_MAX,
         };
 
-        let (display, saved) = ListPublisher::new(options, inputs.clone(), lists, stats);
+        let (publisher, saved) = ListPublisher::new(options, inputs.clone(), lists, stats);
         Self {
             servers: zookeeper.servers,
             inputs,
-            display,
+            base: DriverBase::new(publisher),
             state: SessionStateMachine::new(config, saved),
-            started_at: Instant::now(),
-            dial: ServerRotation::default(),
             link: LinkState::Waiting(Duration::ZERO),
-            deregistration_waiters: BTreeMap::new(),
-            abandoned: false,
         }
     }
 
     pub(in super::super) async fn run(mut self, mut inputs: mpsc::UnboundedReceiver<Input>) {
         loop {
             self.advance();
-            if self.abandoned
-                && !self.display.has_subscribers()
-                && self.state.publisher_count() == 0
-            {
+            if self.base.is_unused(self.state.publisher_count()) {
                 return self.close_session().await;
             }
 
@@ -119,32 +105,17 @@ impl Driver {
         }
     }
 
-    fn now(&self) -> Duration {
-        self.started_at.elapsed()
-    }
-
     fn time_until_next_deadline(&self) -> Duration {
-        let link = match self.link {
+        let next_attempt = match self.link {
             LinkState::Waiting(until) => Some(until),
             _ => None,
         };
-
-        let now = self.now();
-        let check = self.abandoned.then_some(now + ABANDONED_CHECK_INTERVAL);
-        let deadlines = [
-            link,
-            check,
-            self.display.deadline(),
-            self.state.next_deadline(),
-        ];
-        let next = deadlines.into_iter().flatten().min();
-        next.map_or(Duration::from_secs(3600), |deadline| {
-            deadline.saturating_sub(now)
-        })
+        self.base
+            .time_until_next_deadline(next_attempt, self.state.next_deadline())
     }
 
     fn handle_input(&mut self, input: Input) {
-        let now = self.now();
+        let now = self.base.now();
 
         match input {
             Input::Register {
@@ -153,23 +124,24 @@ impl Driver {
                 purpose,
             } => self.state.register(id, &service, purpose, now),
             Input::Unregister { id, done_sender } => {
-                if let Some(done_sender) = done_sender {
-                    self.deregistration_waiters.insert(id.clone(), done_sender);
-                }
+                self.base.notify_when_ended(&id, done_sender);
                 self.state.unregister(&id, now);
             }
-            Input::Servers(servers) => self.on_servers(servers),
+            Input::Servers(servers) => {
+                self.link = LinkState::Waiting(self.base.on_servers(servers))
+            }
             Input::Dialed(addr, Ok(stream)) => {
                 self.link = LinkState::Connected(Connection::new(addr, stream));
                 self.state.on_opened(now);
             }
             Input::Dialed(addr, Err(reason)) => self.on_connect_failed(addr, reason),
             Input::ListResolved(service, number, providers, unreadable) => {
-                self.display
+                self.base
+                    .publisher
                     .on_list_resolved(&service, number, providers, unreadable);
             }
-            Input::SnapshotWritten(result) => self.display.on_snapshot_written(result),
-            Input::Abandoned => self.abandoned = true,
+            Input::SnapshotWritten(result) => self.base.publisher.on_snapshot_written(result),
+            Input::Abandoned => self.base.is_abandoned = true,
             // Only the SOFARegistry driver uses these inputs.
             Input::Connection(..)
             | Input::Pushed(..)
@@ -180,7 +152,7 @@ impl Driver {
 
     /// Advances the state machine and performs its pending actions.
     fn advance(&mut self) {
-        let now = self.now();
+        let now = self.base.now();
         if let Err(error) = self.state.advance(now) {
             self.on_connection_lost(error.to_string());
         }
@@ -197,26 +169,20 @@ impl Driver {
             }
         }
 
-        for shown in self.state.take_changed_lists() {
-            self.display.deliver_list(shown);
-        }
-        for event in self.state.take_events() {
-            self.display.emit_event(&event);
-        }
-
-        for (id, is_confirmed) in self.state.take_ended() {
-            if let Some(done_sender) = self.deregistration_waiters.remove(&id) {
-                let _ = done_sender.send(is_confirmed);
-            }
-        }
-
-        self.display.write_snapshot_if_due(self.state.lists(), now);
+        self.base.deliver_outputs(
+            self.state.take_changed_lists(),
+            self.state.take_events(),
+            self.state.take_ended(),
+        );
+        self.base
+            .publisher
+            .write_snapshot_if_due(self.state.lists(), now);
     }
 
     fn take_connect_step(&mut self) {
         let inputs = self.inputs.clone();
 
-        match self.dial.next_step() {
+        match self.base.dial.next_step() {
             ConnectStep::FetchServers => {
                 let servers = self.servers.clone();
                 tokio::task::spawn_local(async move {
@@ -242,32 +208,13 @@ impl Driver {
         }
     }
 
-    fn on_servers(&mut self, servers: Result<Vec<SocketAddr>, ServerListError>) {
-        let servers = servers.unwrap_or_else(|error| {
-            let reason = error.to_string();
-            self.display
-                .emit_event(&RegistryEvent::NoServers { reason });
-            Vec::new()
-        });
-        let wait = if servers.is_empty() {
-            self.dial.on_attempt_failed(random())
-        } else {
-            Duration::ZERO
-        };
-        self.dial.set_servers(servers, random());
-        self.link = LinkState::Waiting(self.now() + wait);
-    }
-
     fn on_connect_failed(&mut self, addr: SocketAddr, reason: String) {
-        self.display
-            .emit_event(&RegistryEvent::ConnectFailed { addr, reason });
-        let wait = self.dial.on_attempt_failed(random());
-        self.link = LinkState::Waiting(self.now() + wait);
+        self.link = LinkState::Waiting(self.base.on_connect_failed(addr, reason));
     }
 
     /// Handles received data or the loss of the connection.
     fn on_io(&mut self, io_result: io::Result<()>) {
-        let now = self.now();
+        let now = self.base.now();
         let LinkState::Connected(connection) = &mut self.link else {
             return;
         };
@@ -281,8 +228,7 @@ impl Driver {
 
         if !was_open && self.state.is_open() {
             let addr = connection.addr;
-            self.dial.on_connected();
-            self.display.emit_event(&RegistryEvent::Connected { addr });
+            self.base.on_connected(addr);
         }
 
         if let Err(error) = read {
@@ -301,10 +247,7 @@ impl Driver {
             return self
                 .on_connect_failed(addr, format!("failed to establish a session: {reason}"));
         }
-        self.display
-            .emit_event(&RegistryEvent::Lost { addr, reason });
-        let wait = self.dial.on_connection_lost(addr, random());
-        self.link = LinkState::Waiting(self.now() + wait);
+        self.link = LinkState::Waiting(self.base.on_connection_lost(addr, reason));
     }
 
     /// Closes the session, so that its nodes are removed without waiting for the session timeout.
