@@ -140,7 +140,7 @@ pub(super) async fn store_exclusions(
         let exclusions = derive_exclusions(&host, &current);
         let is_outdated = {
             let scheduler = host.state().lock();
-            scheduler.has_version_4() && *scheduler.exclusions() != exclusions
+            scheduler.stores_exclusions() && *scheduler.exclusions() != exclusions
         };
 
         if is_outdated {

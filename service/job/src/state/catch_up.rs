@@ -39,7 +39,7 @@ impl Scheduler {
 
     /// Dispatches the oldest run of a workflow that may have waited for another one, or for a resume.
     pub(super) fn wake_waiting_workflow(&self, job: i32, output: &mut Output<Self>) {
-        if !self.has_version_4() {
+        if !self.catches_up_despite_block_strategy() {
             return;
         }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use diwan_storage_service_host::{Context, Output};
 use serde::{Deserialize, Serialize};
 
-use super::scheduler::VERSION_3;
+use super::log_versions::VERSION_3;
 use super::{Command, GapReason, Job, LATE_MS, Misfire, RunState, Scheduler};
 
 /// A larger step forward means that there was no leader for a while, or that the clock was set.

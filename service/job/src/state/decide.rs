@@ -6,8 +6,9 @@ use std::sync::Arc;
 use diwan_storage_log::LogTime;
 use diwan_storage_service_host::Output;
 
+use super::log_versions::CLOCK_MIN_VERSION;
 use super::requests::TriggerRequest;
-use super::scheduler::{CLOCK_MIN_VERSION, GlobalState, VERSION_3, send_effect};
+use super::scheduler::{GlobalState, send_effect};
 use super::{
     AHEAD_MS, CommandResult, DueTimes, Effect, GapReason, Job, LATE_MS, Misfire, OPEN_MAX,
     Rejection, Route, Run, RunState, Scheduler, StepOfRun,
@@ -135,7 +136,7 @@ impl Scheduler {
             // Runs that already exist for this due time are not created again.
             if !self.adopt_existing_runs(id, due_ms, output) {
                 let new_run = NewRun {
-                    is_catch_up: is_catch_up && self.has_version_4(),
+                    is_catch_up: is_catch_up && self.catches_up_despite_block_strategy(),
                     ..NewRun::due_at(due_ms)
                 };
                 self.create_runs(id, &new_run, output);
@@ -206,9 +207,9 @@ impl Scheduler {
     /// [`Self::reinstate_run`].
     pub(super) fn withdraw_early_runs(&mut self, id: i32) {
         let now_ms = self.head.now_ms;
-        let has_version_4 = self.has_version_4();
+        let ages_withdrawn_runs_from_their_start = self.ages_withdrawn_runs_from_their_start();
         self.head.taken_back.retain(|_, run| {
-            let since_ms = if has_version_4 {
+            let since_ms = if ages_withdrawn_runs_from_their_start {
                 run.started_ms()
             } else {
                 run.due_ms
@@ -285,14 +286,14 @@ impl Scheduler {
 
         // A firing groups the shards and retries that must succeed before the child jobs start.
         let starts_firing =
-            new_run.attempt == 1 && !spec.children.is_empty() && self.head.version >= VERSION_3;
+            new_run.attempt == 1 && !spec.children.is_empty() && self.tracks_firings();
         let mut first_run_id = None;
 
         for (shard, shards) in shards {
             let run_id = self.allocate_run_id();
 
             // The retries of a shard whose executor is unreachable try the other executors.
-            let position = if self.has_version_3() {
+            let position = if self.retries_shards_on_other_executors() {
                 let executors_skipped = if new_run.was_undelivered {
                     new_run.attempt - 1
                 } else {
@@ -398,10 +399,7 @@ impl Scheduler {
 
         let run = self.create_runs(id, &new_run, output);
         let run = run.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
-        if let Some(request_id) = new_run
-            .request_id
-            .filter(|_| self.head.version >= VERSION_3)
-        {
+        if let Some(request_id) = new_run.request_id.filter(|_| self.stores_request_ids()) {
             self.requests
                 .add(TriggerRequest::new(id, &request_id, run, time));
         }
@@ -451,11 +449,11 @@ impl Scheduler {
             && self.jobs.get(id).is_some_and(fires_once)
             && missed_ms.is_some_and(|due_ms| self.adopt_existing_runs(id, due_ms, output));
 
-        let has_version_5 = self.has_version_5();
+        let counts_each_missed_time = self.counts_each_missed_time();
         let Some(job) = self.jobs.get_mut(id) else {
             return;
         };
-        let skipped_count = if has_version_5 {
+        let skipped_count = if counts_each_missed_time {
             missed_count.max(1) + job.planned.len() as u64
         } else {
             1

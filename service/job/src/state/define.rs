@@ -100,7 +100,7 @@ impl Scheduler {
     /// Replaces the definition of a job. The caller must then plan the job.
     pub(super) fn replace_definition(&mut self, id: i32, spec: Spec) {
         let now_ms = self.head.now_ms;
-        let has_version_3 = self.has_version_3();
+        let keeps_script_times = self.keeps_script_times();
         // A job that was just inserted has version 0. Otherwise, an identical definition changes
         // nothing.
         let is_changed = |job: &&Job| job.version == 0 || *job.spec() != spec;
@@ -120,7 +120,7 @@ impl Scheduler {
         // An unchanged script keeps its time, by which executors recognise a change. Zero stands
         // for the time of this change.
         let keeps_script =
-            has_version_3 && spec.script.is_some() && job.template.script == spec.script;
+            keeps_script_times && spec.script.is_some() && job.template.script == spec.script;
         let script_ms = if keeps_script { job.script_ms() } else { 0 };
         job.update_rare_state(|rare| (rare.planning, rare.script_ms) = (None, script_ms));
 
@@ -221,7 +221,7 @@ impl Scheduler {
         self.release_resumable(id, 0);
 
         self.links.remove(&job);
-        if self.has_version_4() {
+        if self.isolates_deleted_jobs() {
             self.unlink_child(&job, output);
             self.unlink_steps(&job);
             self.cancel_waiting_runs(id, output);

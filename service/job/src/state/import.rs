@@ -67,7 +67,7 @@ impl Scheduler {
     /// Stores an import. An error leaves a part of it in the state.
     fn store_import(&mut self, import: &Import, output: &mut Output<Self>) -> CommandResult {
         let mut import = import.clone();
-        if self.has_version_4() {
+        if self.tracks_imported_identities() {
             self.assign_names(&mut import);
             self.check_addresses(&import)?;
             self.remove_outdated_links(&import);
@@ -179,7 +179,7 @@ impl Scheduler {
         let keeps_running = !imported.is_paused && current.is_some_and(|job| !job.is_paused);
 
         let mut spec = imported.spec.clone();
-        if self.has_version_4() && spec.alarm.is_none() {
+        if self.tracks_imported_identities() && spec.alarm.is_none() {
             // XXL-JOB has no webhooks, so this one was set in Diwan.
             spec.alarm = current.and_then(|job| job.template.alarm.clone());
         }
@@ -203,7 +203,7 @@ impl Scheduler {
                 ));
             }
             (None, None) => {
-                if self.has_version_4() {
+                if self.isolates_deleted_jobs() {
                     self.orphan_runs(imported.id);
                 }
 
@@ -221,7 +221,7 @@ impl Scheduler {
         // Unless it is already running, the job is stored paused, and started below after its phase
         // has been set.
         self.put_job(name.to_owned(), spec, Some(!keeps_running), output)?;
-        let source_id = self.has_version_4().then_some(imported.id);
+        let source_id = self.tracks_imported_identities().then_some(imported.id);
 
         let job = self.job_by_name_mut(name)?;
         // Only a job that this import has created takes the script's time from XXL-JOB.

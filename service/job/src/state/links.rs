@@ -43,7 +43,7 @@ impl Scheduler {
     /// Returns whether a new job from XXL-JOB must avoid a name, because a job or a link has it.
     pub(super) fn is_name_reserved(&self, name: &str) -> bool {
         self.job(name).is_some()
-            || self.has_version_4() && self.links.parents(name).next().is_some()
+            || self.tracks_imported_identities() && self.links.parents(name).next().is_some()
     }
 
     /// Removes a deleted job from the children of its parents. A link between two jobs that users
@@ -64,6 +64,7 @@ impl Scheduler {
     /// Returns whether a job has lost a child since one of its runs started.
     pub(super) fn is_unlinked(&self, parent: i32, child: &String) -> bool {
         let parent = self.jobs.get(parent);
-        self.has_version_4() && parent.is_none_or(|job| !job.template.children.contains(child))
+        self.isolates_deleted_jobs()
+            && parent.is_none_or(|job| !job.template.children.contains(child))
     }
 }

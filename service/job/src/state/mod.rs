@@ -21,6 +21,7 @@ mod import_names;
 mod job;
 mod jobs;
 mod links;
+mod log_versions;
 mod lost_runs;
 mod past_runs;
 mod requests;

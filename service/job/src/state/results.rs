@@ -6,7 +6,7 @@ use std::sync::Arc;
 use diwan_storage_service_host::{Ended, Output};
 
 use super::decide::NewRun;
-use super::scheduler::VERSION_4;
+use super::log_versions::RECORDS_REJECTIONS_SINCE;
 use super::{
     CommandResult, ENDED_KEPT, OPEN_MAX, Outcome, Rejection, Run, RunState, Scheduler, Spec,
 };
@@ -41,7 +41,7 @@ impl Scheduler {
     ) -> CommandResult {
         let run = self.decided_run_mut(id)?;
         run.executor = executor;
-        run.was_rejected = log_version >= VERSION_4;
+        run.was_rejected = log_version >= RECORDS_REJECTIONS_SINCE;
         self.end_run(id, RunState::Failed, outcome, output)
     }
 
@@ -87,7 +87,7 @@ impl Scheduler {
         outcome: Outcome,
     ) -> Result<(Arc<Run>, Arc<Spec>), Rejection> {
         let now_ms = self.head.now_ms;
-        let has_version_4 = self.has_version_4();
+        let acts_on_late_results = self.acts_on_late_results();
         let has_app_tokens = !self.head.tokens.is_empty();
         let run = self.run_mut(id).ok_or(Rejection::NoRun(id))?;
         let previous_state = run.state;
@@ -103,7 +103,7 @@ impl Scheduler {
         run.state = state;
         run.outcome = Some(outcome);
         run.ended_ms = Some(now_ms);
-        if has_version_4 {
+        if acts_on_late_results {
             let spec = run.spec.as_ref().filter(|_| has_app_tokens);
             run.invocation = run.invocation().map(|mut invocation| {
                 invocation.app = invocation.app.or_else(|| Some(spec?.app.clone()));
@@ -138,7 +138,7 @@ impl Scheduler {
         } else {
             if is_resumable {
                 self.keep_resumable(run.job, id);
-            } else if state == RunState::Unknown && has_version_4 {
+            } else if state == RunState::Unknown && acts_on_late_results {
                 self.await_late_result(&run);
             } else {
                 self.head.ended.push_back(id);
@@ -167,9 +167,8 @@ impl Scheduler {
         // A lost run may already have a retry. A late failure must not start a second one, and a
         // late success cancels it if possible.
         let was_retried = is_late && self.is_retried(&run, &spec, RunState::Unknown);
-        // Log versions before 4 never retry after a late result.
-        let may_retry =
-            !is_late || self.has_version_4() && !was_retried && self.accepts_late_retry(&run);
+        let may_retry = !is_late
+            || self.acts_on_late_results() && !was_retried && self.accepts_late_retry(&run);
         let needs_retry = may_retry && self.is_retried(&run, &spec, state);
         let retry = if needs_retry {
             self.start_retry(&run, &spec, output)
@@ -259,7 +258,7 @@ impl Scheduler {
             && let Some(id) = self.head.ended.pop_front()
         {
             if let Some(run) = self.remove_run(id) {
-                if self.has_version_3() && self.job_of_run(&run).is_some() {
+                if self.summarizes_archived_runs() && self.job_of_run(&run).is_some() {
                     self.past
                         .set(run.job, self.past.summary(run.job).with_run(&run));
                 }

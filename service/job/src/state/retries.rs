@@ -9,7 +9,7 @@ use super::{AHEAD_MS, Job, OnUnknown, Outcome, Run, RunState, Scheduler, Spec};
 impl Scheduler {
     /// Returns whether a run's job is retried in the cases in which XXL-JOB retries.
     pub(super) fn retries_like_xxl_job(&self, run: &Run) -> bool {
-        self.has_version_4() && self.job_of_run(run).is_some_and(Job::has_xxl_rules)
+        self.has_xxl_job_rules() && self.job_of_run(run).is_some_and(Job::has_xxl_rules)
     }
 
     /// Returns whether a run fails if a gateway responds with an error in place of its executor.
@@ -74,7 +74,7 @@ impl Scheduler {
         };
         let retry = self.create_runs(run.job, &attempt, output);
 
-        if run.state == RunState::Unknown && self.has_version_4() {
+        if run.state == RunState::Unknown && self.acts_on_late_results() {
             self.run_mut(run.id)?.retry = retry;
         }
         retry

@@ -16,6 +16,7 @@ use super::firings::Firings;
 use super::job::is_default;
 use super::jobs::Jobs;
 use super::links::Links;
+use super::log_versions::{VERSION, VERSION_3};
 use super::requests::TriggerRequests;
 use super::templates::Templates;
 use super::{
@@ -23,20 +24,6 @@ use super::{
     Job, JobPages, PastRuns, Rejection, Run, RunDispatch, RunState, snapshot,
 };
 
-/// Log version from which the leader reports its wall clock and snapshots use the compact format.
-pub(super) const CLOCK_MIN_VERSION: u32 = 2;
-/// From this version on, entries carry a wall time, the clock can be set back, and child jobs and
-/// request IDs do not depend on the shared history of runs. Each job also keeps a summary of its
-/// archived runs.
-pub(super) const VERSION_3: u32 = 3;
-/// From this version on, jobs from XXL-JOB follow its rules for identity and retries, late results
-/// start retries and reach workflows, and catching up ignores the block strategy. In workflows, a
-/// failure excludes later joins, and conditions apply to each shard. Deleting a job cancels its
-/// waiting runs, and its other runs never affect a job that takes its ID or name.
-pub(super) const VERSION_4: u32 = 4;
-/// From this version on, the state has the cluster's time zone and the tokens of applications, and
-/// a job counts each due time that it has missed.
-const VERSION_5: u32 = 5;
 /// Time by which a run is decided before it is due, in milliseconds.
 pub const AHEAD_MS: u64 = 200;
 /// Delay after which a due time counts as missed, in milliseconds, as in XXL-JOB.
@@ -146,30 +133,9 @@ impl Scheduler {
         self.jobs.pages().clone()
     }
 
-    /// Returns whether all nodes can apply the commands that need log version 3.
-    pub fn has_version_3(&self) -> bool {
-        self.head.version >= VERSION_3
-    }
-
-    /// Returns whether all nodes follow the rules of log version 4.
-    pub fn has_version_4(&self) -> bool {
-        self.head.version >= VERSION_4
-    }
-
-    /// Returns whether all nodes can apply the commands that need log version 5.
-    pub fn has_version_5(&self) -> bool {
-        self.head.version >= VERSION_5
-    }
-
     /// Returns the time zone that an import or an operator has stored for the cluster.
     pub fn zone(&self) -> Option<&str> {
         self.head.zone.as_deref()
-    }
-
-    /// Returns whether clients may depend on the behaviour of release cb9f411f, because this
-    /// scheduler is or was in use with that release.
-    pub fn has_served_version_3(&self) -> bool {
-        self.head.version == VERSION_3 || self.head.had_jobs_in_version_3
     }
 
     /// Returns the summaries of the jobs' archived runs.
@@ -505,7 +471,7 @@ impl Service for Scheduler {
     const WALL_TIME_VERSION: Option<u32> = Some(VERSION_3);
 
     fn version() -> u32 {
-        VERSION_5
+        VERSION
     }
 
     fn bytes(command: &Command) -> usize {

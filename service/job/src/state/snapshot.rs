@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::executors::Presence;
 use super::job::{RareState, Usage};
+use super::log_versions::CLOCK_MIN_VERSION;
 use super::requests::{TriggerRequest, TriggerRequests};
-use super::scheduler::{CLOCK_MIN_VERSION, GlobalState};
+use super::scheduler::GlobalState;
 use super::templates::Templates;
 use super::{
     ArchivedRunSummary, Executor, Gap, Job, JobPages, PastRuns, Run, Scheduler, ScriptVersion, Spec,

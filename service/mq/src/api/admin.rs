@@ -283,7 +283,7 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
     // An upgrade in progress would still delete the messages after `mq.keep_hours`.
     if request.keep_hours.is_some_and(|hours| hours > 0) {
         for log in messages.all_logs() {
-            if !log.wait_for_version_5().await {
+            if !log.wait_for_version(Broker::has_topic_retention).await {
                 let reason =
                     "a topic's own retention time is available after all members are upgraded";
                 return Err(ApiError::new(ErrorCode::Unavailable, reason));
@@ -293,8 +293,8 @@ async fn put_topic(messages: MessageLog, call: ApiRequest) -> Reply<Empty> {
 
     let mut logs = messages.all_logs();
     for log in &logs {
-        let needs_version_7 = request.kind.as_deref() == Some(PRIORITY);
-        if needs_version_7 && !log.wait_for_version(Broker::has_version_7).await {
+        let is_priority_topic = request.kind.as_deref() == Some(PRIORITY);
+        if is_priority_topic && !log.wait_for_version(Broker::has_priority_topics).await {
             return Err(ApiError::not_upgraded());
         }
         log.catch_up().await;

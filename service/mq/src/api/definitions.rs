@@ -46,7 +46,7 @@ impl MessageLog {
         let Some(definition) = definition.filter(|it| Some(it) != current.as_ref()) else {
             return Ok(());
         };
-        let has_conditions = self.state().lock().has_version_6();
+        let has_conditions = self.state().lock().has_conditional_changes();
         let command = if has_conditions {
             Command::GroupIf(current.map(Box::new), definition)
         } else {

@@ -248,7 +248,7 @@ impl MessageLog {
         // Log versions before 5 ignore `keep_ms_max`.
         rule.keep_ms = rule.keep_ms.min(keep_ms_max.unwrap_or(u64::MAX));
 
-        if !self.state().lock().has_version_4() {
+        if !self.state().lock().expires_in_batches() {
             let expire = Command::Expire {
                 keep_ms: rule.keep_ms,
                 even_unconsumed: rule.even_unconsumed,
@@ -288,7 +288,7 @@ impl MessageLog {
         self.delete_expired(rule, unused, Some(keep_ms)).await;
         // Disk space is freed only when a snapshot lets the log be truncated. From log version 4
         // on, sealing requests that snapshot.
-        if !self.state().lock().has_version_4() {
+        if !self.state().lock().seals_segments() {
             self.0.log.shorten();
         }
     }

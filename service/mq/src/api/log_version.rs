@@ -12,11 +12,6 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl MessageLog {
-    /// Returns whether the log has version 5, or reaches it soon.
-    pub(super) async fn wait_for_version_5(&self) -> bool {
-        self.wait_for_version(Broker::has_version_5).await
-    }
-
     /// Returns whether the log's version passes `is_reached`, now or soon.
     pub(super) async fn wait_for_version(&self, is_reached: fn(&Broker) -> bool) -> bool {
         let has_version = || is_reached(&self.state().lock());

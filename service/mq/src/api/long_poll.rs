@@ -142,7 +142,7 @@ impl MessageLog {
 
         let mut has_selections = false;
         let command = if filter.is_sql() {
-            if !self.state().lock().has_version_4() {
+            if !self.state().lock().pops_with_sql_filters() {
                 let reason =
                     "popping with an SQL92 filter is available after all members are upgraded";
                 return Err(SubmitError::NotDone(reason.into()).into());

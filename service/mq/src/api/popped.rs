@@ -82,7 +82,9 @@ impl MessageLog {
         let sent = popped.messages.iter().map(|(delivery, _)| delivery.clone());
         let sent: Vec<Delivery> = sent.collect();
         match &popped.read_error {
-            Some(error) if !self.state().lock().has_version_5() => return Err(error.clone()),
+            Some(error) if !self.state().lock().counts_only_sent_attempts() => {
+                return Err(error.clone());
+            }
             Some(_) => self.release_unsent(pop, &sent),
             None if sent.is_empty() => {}
             None => self.report_later(pop.clone(), sent),

@@ -127,7 +127,7 @@ impl MessageLog {
 
         Ok(TopicWriteSettings {
             write_queues: config.write_queues,
-            open_queues: if state.has_version_4() {
+            open_queues: if state.stores_beyond_write_queues() {
                 config.queue_count()
             } else {
                 config.write_queues

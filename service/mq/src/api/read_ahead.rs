@@ -114,7 +114,7 @@ impl MessageLog {
         }
 
         // Older log versions cannot undo an attempt, so the pop must fail before it counts one.
-        if !self.state().lock().has_version_5() {
+        if !self.state().lock().counts_only_sent_attempts() {
             for position in self.upcoming_sealed_positions(pop) {
                 self.read_stored_message(position).await?;
             }
@@ -130,7 +130,7 @@ impl MessageLog {
     ) -> Result<bool, ChangeError> {
         if unreadable.offsets.is_empty()
             || self.is_ordered(pop)
-            || !self.state().lock().has_version_5()
+            || !self.state().lock().counts_only_sent_attempts()
         {
             return Ok(false);
         }

@@ -28,7 +28,7 @@ impl MessageLog {
             self.expire_members();
 
             let state = self.frozen_state();
-            if !state.has_version_7() {
+            if !state.tracks_subscription_use() {
                 continue;
             }
 

@@ -101,7 +101,7 @@ impl MessageLog {
     pub(super) async fn maintain_system_topics(self) {
         loop {
             // Wait until all members are upgraded. Older releases would list the topics.
-            let is_ready = self.catch_up().await && self.state().lock().has_version_4();
+            let is_ready = self.catch_up().await && self.state().lock().has_system_topics();
             if is_ready && self.create_system_topics(|_| true).await {
                 sleep(CHECK_INTERVAL).await;
             } else {

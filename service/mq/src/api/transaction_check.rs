@@ -34,7 +34,7 @@ pub(super) async fn run_transaction_checks(
 
         // A check that is not recorded only lets the producer be asked once more.
         if !check_commands.is_empty()
-            && messages.state().lock().has_version_5()
+            && messages.state().lock().counts_only_sent_attempts()
             && let Err(error) = messages.submit_all(check_commands).await
         {
             tracing::debug!(%error, "cannot record transaction checks");

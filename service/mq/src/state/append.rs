@@ -63,7 +63,7 @@ impl Broker {
     ) -> Result<(u32, u64), Rejection> {
         let queue = self.writable_queue(name, messages[0].queue)?;
         let index = self.head.index;
-        let has_sizes = self.has_version_4();
+        let has_sizes = self.records_message_sizes();
         let records = messages.iter().map(|message| IndexRecord {
             place: Position::entry(index, message.entry_offset),
             tag: message.tag,

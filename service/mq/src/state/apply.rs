@@ -196,7 +196,7 @@ impl Broker {
         output: &mut Output<Self>,
     ) -> CommandResult {
         let offsets = self.retain_existing_queues(offsets);
-        let has_version_7 = self.has_version_7();
+        let tracks_subscription_use = self.tracks_subscription_use();
         let Some(group) = self.group_mut(&name) else {
             return too_many_groups();
         };
@@ -206,7 +206,7 @@ impl Broker {
             let had_offset = progress.offset.is_some();
             progress.reset(offset);
 
-            if has_version_7 {
+            if tracks_subscription_use {
                 progress.is_uncommitted |= !had_offset;
                 progress.advanced_ms = timeout_ms;
                 group.record_use(&topic, timeout_ms);

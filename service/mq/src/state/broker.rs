@@ -16,6 +16,7 @@ use super::clock::TimerCorrection;
 use super::command::{Addresses, Command, CommandResult, Event, is_default};
 use super::deduplication::{DeduplicationWindow, WithdrawnMessages};
 use super::group::Group;
+use super::log_versions::VERSION;
 use super::position::{Name, Position};
 use super::queue::Queue;
 use super::sealing::{Segment, UnwrittenRuns};
@@ -25,43 +26,6 @@ use super::topic::Topic;
 use super::transactions::{CheckSchedule, HalfMessageState};
 use super::{entry, result, snapshot};
 
-/// The newest log version that this release supports.
-///
-/// From version 3 on:
-/// - messages that no group reads are not deleted before their retention time, which starts when
-///   they enter their queue;
-/// - an ordered group gets redeliveries in order, has dead letters, and receives resent messages;
-/// - a message that was rolled back or recalled may be sent again, and a half message may specify
-///   the delay of its first transaction check.
-///
-/// From version 4 on:
-/// - messages and their index move from the log to sealed segments;
-/// - the index records the size of each message, and expiry runs in bounded batches;
-/// - a group that has offsets in a topic starts at the first message of each added queue;
-/// - entries carry a wall time, and future times are corrected when the clock is set back;
-/// - locks, invisibility and transaction checks advance with the log's time;
-/// - selected dead letters can be resent or dropped;
-/// - new dead-letter topics are readable, and a pop can carry the result of an SQL92 filter;
-/// - a message for a queue beyond the topic's write queues is stored instead of being rejected;
-/// - an ordered group that receives a message again also receives the later ones again;
-/// - a restore is marked in the log, and a commit beyond the end of a queue is not accepted.
-///
-/// From version 5 on:
-/// - a delivery attempt or a transaction check counts only if it was sent;
-/// - a half message records its producer group, and a pop can request ordered delivery;
-/// - a topic can have its own retention time, which always starts when a message enters its queue;
-/// - the ages of old messages are kept with less precision;
-/// - a delayed or half message does not recreate its deleted topic;
-/// - a deleted group can leave its offsets behind.
-///
-/// From version 6 on, a change of a topic or group can depend on its current configuration.
-///
-/// From version 7 on:
-/// - a group records when each subscription was last used, and retention can ignore unused ones;
-/// - commits from before a reset are ignored also after the reset has reached a consumer;
-/// - a retry records the delay level that its consumer has requested;
-/// - a pop from a priority topic starts at the highest queue.
-pub const VERSION: u32 = 7;
 /// Maximum number of delayed and half messages together. Further ones are rejected.
 pub(super) const PENDING_MESSAGES_MAX: usize = 10_000_000;
 
@@ -189,31 +153,6 @@ pub struct MessageCopy {
 }
 
 impl Broker {
-    /// Returns true once the log has reached version 3. See [`VERSION`].
-    pub(super) fn has_version_3(&self) -> bool {
-        self.head.clock.version >= 3
-    }
-
-    /// Returns true once the log has reached version 4. See [`VERSION`].
-    pub fn has_version_4(&self) -> bool {
-        self.head.clock.version >= 4
-    }
-
-    /// Returns true once the log has reached version 5. See [`VERSION`].
-    pub fn has_version_5(&self) -> bool {
-        self.head.clock.version >= 5
-    }
-
-    /// Returns true once the log has reached version 6. See [`VERSION`].
-    pub fn has_version_6(&self) -> bool {
-        self.head.clock.version >= 6
-    }
-
-    /// Returns true once the log has reached version 7. See [`VERSION`].
-    pub fn has_version_7(&self) -> bool {
-        self.head.clock.version >= 7
-    }
-
     /// Returns a read-only view that can be scanned without the state lock. The cost does not
     /// depend on the number of messages, topics or groups. The view omits the data that only
     /// commands use, such as the deduplication window and the ages of entries.
@@ -259,7 +198,7 @@ impl Broker {
 
     /// Returns whether a group's pop consumers also receive the messages in its retry topic.
     pub fn pops_retries(&self, group: &str) -> bool {
-        self.has_version_3()
+        self.redelivers_in_order()
             || self
                 .group(group)
                 .is_none_or(|group| !group.config.is_ordered)
@@ -465,7 +404,7 @@ impl Service for Broker {
     }
 
     fn oldest_needed(&self) -> Option<u64> {
-        if self.has_version_4() {
+        if self.seals_segments() {
             let unwritten = self.first_unwritten();
             Some(unwritten.map_or(self.head.sealed + 1, |segment| segment.first))
         } else {

@@ -75,7 +75,7 @@ impl Broker {
         self.head.clock.update(context, reported_ms);
         let now_ms = self.head.clock.offset.wall_ms(context.now);
 
-        if self.has_version_4() {
+        if self.has_monotonic_timeouts() {
             // The stored deadlines stay valid, because the clock continues from the latest time.
             let start = WallOffset::between(context.now, latest_ms.max(now_ms));
             self.head.clock.timeout_offset.get_or_insert(start);

@@ -17,7 +17,7 @@ impl Broker {
     pub(super) fn ensure_group_topic(&mut self, name: &Name, is_dead: bool) {
         if !self.topics.contains_key(name) {
             let mut config = TopicConfig::new(name, 1);
-            if is_dead && !self.has_version_4() {
+            if is_dead && !self.has_readable_dead_letters() {
                 config.perm = WRITABLE;
             }
             self.topics
@@ -74,7 +74,11 @@ impl Broker {
     /// Gives each group that consumes a topic an offset in the queues from `first_added` on. A
     /// group that is offline would otherwise start at the end of those queues.
     fn subscribe_to_added_queues(&mut self, name: &Name, first_added: u32) {
-        let Some(topic) = self.topic(name).filter(|_| self.has_version_4()).cloned() else {
+        let Some(topic) = self
+            .topic(name)
+            .filter(|_| self.subscribes_groups_to_added_queues())
+            .cloned()
+        else {
             return;
         };
         for group in self.matching_group_names(|group| group.has_offset_in(name)) {

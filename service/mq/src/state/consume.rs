@@ -11,6 +11,7 @@ use super::command::{
 };
 use super::configure::too_many_groups;
 use super::group::{Group, GroupConfig};
+use super::pop::PopRules;
 use super::pop::{PopAccumulator, PopSource};
 use super::position::{Name, Position, PositionTarget, retry_topic};
 use super::queue::{IndexRecord, Queue};
@@ -23,10 +24,10 @@ impl Broker {
         offsets: Vec<(Name, u32, u64)>,
         timeout_ms: u64,
     ) -> CommandResult {
-        let has_version_7 = self.has_version_7();
+        let tracks_subscription_use = self.tracks_subscription_use();
         let retries = retry_topic(name);
         let mut offsets = self.retain_existing_queues(offsets);
-        if self.has_version_4() {
+        if self.ignores_commits_beyond_the_end() {
             for (topic, queue, offset) in &mut offsets {
                 // The consumer read this offset before a restore, or before the topic was
                 // recreated. Clamping it to the end would skip the messages sent since then.
@@ -44,7 +45,7 @@ impl Broker {
             let previous = progress.offset;
             progress.commit_offset(*offset);
 
-            if has_version_7 {
+            if tracks_subscription_use {
                 if progress.offset != previous {
                     progress.advanced_ms = timeout_ms;
                 }
@@ -80,7 +81,9 @@ impl Broker {
     /// Source:
     /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/PopMessageProcessor.java
     pub fn follows_priorities(&self, pop: &Pop) -> bool {
-        let topic = self.topic(&pop.topic).filter(|_| self.has_version_7());
+        let topic = self
+            .topic(&pop.topic)
+            .filter(|_| self.has_priority_topics());
         let applies_to =
             |group: &GroupConfig| !group.is_ordered && pop.id % 100 < group.priority_percent();
 
@@ -120,8 +123,11 @@ impl Broker {
         };
 
         let now = self.dual_clock_time(now_ms);
-        let has_version_3 = self.has_version_3();
-        let has_version_7 = self.has_version_7();
+        let rules = PopRules {
+            records_start_offsets: self.records_start_offsets(),
+            redelivers_in_order: self.redelivers_in_order(),
+        };
+        let tracks_subscription_use = self.tracks_subscription_use();
         let follows_priorities = self.follows_priorities(pop);
         let mut popped = PopAccumulator {
             receipts: self.head.receipts,
@@ -147,7 +153,7 @@ impl Broker {
 
             let earlier_count = popped.deliveries.len();
             let source = PopSource::new(0, queue, None);
-            group.pop_from_queue(&pop, source, &retry_count, now, has_version_3, popped);
+            group.pop_from_queue(&pop, source, &retry_count, now, rules, popped);
             for delivery in &mut popped.deliveries[earlier_count..] {
                 delivery.is_retry = true;
             }
@@ -180,20 +186,22 @@ impl Broker {
 
             // Even when the batch is full, visit queues that are new to the group to record a start
             // offset. Otherwise the group would skip messages that arrive while it is offline.
-            let is_new =
-                || has_version_3 && !group.progress.contains_key(&(pop.topic.clone(), number));
+            let is_new = || {
+                rules.records_start_offsets
+                    && !group.progress.contains_key(&(pop.topic.clone(), number))
+            };
             if popped.deliveries.len() >= pop.count as usize && !is_new() {
                 continue;
             }
 
             let source = PopSource::new(number, queue, selections);
-            group.pop_from_queue(pop, source, &retry_count, now, has_version_3, &mut popped);
+            group.pop_from_queue(pop, source, &retry_count, now, rules, &mut popped);
         }
 
         if follows_priorities {
             pop_retries(group, &mut popped);
         }
-        if has_version_7 {
+        if tracks_subscription_use {
             group.record_use(&pop.topic, now.timeout_ms);
             let is_ordered = group.config.is_ordered || pop.is_ordered;
             let deliveries = popped.deliveries.iter();
@@ -272,7 +280,7 @@ impl Broker {
         timeout_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let may_repeat = self.has_version_4();
+        let may_repeat = self.repeats_later_ordered_messages();
         let results = receipts
             .iter()
             .map(|receipt| self.acknowledge_one(receipt, may_repeat));
@@ -297,7 +305,7 @@ impl Broker {
 
     fn record_advance(&mut self, receipt: &Receipt, timeout_ms: u64) {
         let key = (receipt.topic.clone(), receipt.queue);
-        if self.has_version_7()
+        if self.tracks_subscription_use()
             && let Some(group) = self.groups.get_mut(&receipt.group)
             && let Some(progress) = Arc::make_mut(group).progress.get_mut(&key)
             && progress.offset > Some(receipt.offset)

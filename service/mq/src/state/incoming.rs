@@ -14,7 +14,8 @@ use super::queue::IndexRecord;
 use super::topic::WRITABLE;
 use super::transactions::{NewHalfMessage, UNDECIDED_TOPIC};
 
-/// Maximum number of retries and dead letters together. Further send-backs are rejected.
+/// Maximum number of retries and dead letters together. Further send-backs are rejected,
+/// unless the log [has unlimited copies](Broker::has_unlimited_copies).
 const COPIES_MAX: usize = 10_000_000;
 
 impl Broker {
@@ -34,7 +35,11 @@ impl Broker {
 
     /// Returns the size to store in the index: `bytes` from log version 4 on, and 0 before.
     fn recorded_size(&self, bytes: u32) -> u32 {
-        if self.has_version_4() { bytes } else { 0 }
+        if self.records_message_sizes() {
+            bytes
+        } else {
+            0
+        }
     }
 
     /// Returns whether the topic of a delayed or half message was deleted while the message was
@@ -44,7 +49,9 @@ impl Broker {
         let is_created_on_demand =
             topic.starts_with("%RETRY%") || topic.starts_with("%DLQ%") || topic == UNDECIDED_TOPIC;
 
-        self.has_version_5() && !is_created_on_demand && self.topic(topic).is_none()
+        self.drops_messages_of_deleted_topics()
+            && !is_created_on_demand
+            && self.topic(topic).is_none()
     }
 
     /// Appends a message to its queue, or to queue 0 if the topic no longer has that queue. A
@@ -72,8 +79,8 @@ impl Broker {
         let offset = queue_index.push(record, waiter.oldest);
 
         // The message was stored by an earlier entry. Its retention time starts only now.
-        if waiter.oldest < self.head.index && self.has_version_3() {
-            let may_thin = self.has_version_5();
+        if waiter.oldest < self.head.index && self.keeps_unread_messages() {
+            let may_thin = self.thins_time_marks();
             self.head
                 .late
                 .add(&waiter.topic, queue, offset, now_ms, may_thin);
@@ -124,7 +131,8 @@ impl Broker {
             id: put.id,
             oldest: index,
             bytes: self.recorded_size(put.bytes),
-            has_fixed_time: self.has_version_4() && matches!(put.due, DeliveryTime::At(_)),
+            has_fixed_time: self.keeps_fixed_delivery_times()
+                && matches!(put.due, DeliveryTime::At(_)),
         };
         let pending_location = |offset| StoredLocation {
             queue: put.queue,
@@ -190,7 +198,7 @@ impl Broker {
         }
 
         let queues = topic.config.write_queues;
-        if self.has_version_4() && queues > 0 {
+        if self.stores_beyond_write_queues() && queues > 0 {
             // The number of queues may have been lowered since the node chose this one.
             Ok(if queue < topic.config.queue_count() {
                 queue
@@ -211,7 +219,7 @@ impl Broker {
     /// Records that a message was rolled back or recalled, so that sending it again is not treated
     /// as a duplicate.
     pub(super) fn record_withdrawal(&mut self, position: Position, now_ms: u64) {
-        if self.has_version_3() {
+        if self.accepts_withdrawn_messages_again() {
             let since_ms = self.deduplication_ms(now_ms);
             self.head.withdrawn.add(position, since_ms);
         }
@@ -246,7 +254,7 @@ impl Broker {
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        if self.copies.len() >= COPIES_MAX && !self.has_version_3() {
+        if self.copies.len() >= COPIES_MAX && !self.has_unlimited_copies() {
             return too_many_copies();
         }
 

@@ -15,6 +15,7 @@ mod entry;
 mod group;
 mod in_flight;
 mod incoming;
+mod log_versions;
 mod new_messages;
 mod pop;
 mod position;
@@ -37,7 +38,7 @@ mod topic;
 mod transactions;
 
 pub use backlog::Backlog;
-pub use broker::{Broker, MessageCopy, PendingMessage, Totals, VERSION};
+pub use broker::{Broker, MessageCopy, PendingMessage, Totals};
 pub use command::{
     Addresses, Append, Attributes, Command, CommandResult, DeduplicationKey, Delivery,
     DeliveryTime, Event, FilterSelection, Pop, Postpone, Put, Receipt, RecordLoad, Rejection,
@@ -48,6 +49,7 @@ pub(crate) use entry::{message_parts, part_at, part_checksums};
 pub use group::{
     ConsumerProgress, Group, GroupConfig, PRIORITY_FACTOR_ATTRIBUTE, start_offset_for_new_group,
 };
+pub use log_versions::VERSION;
 pub use new_messages::{EncodedMessages, NewMessage};
 pub use position::{
     Name, Position, PositionTarget, checksum, dead_letter_topic, key_checksum, retry_topic,

@@ -74,6 +74,13 @@ impl<'a> PopSource<'a> {
     }
 }
 
+/// The predicates of the log's version that a pop follows.
+#[derive(Clone, Copy)]
+pub(super) struct PopRules {
+    pub(super) records_start_offsets: bool,
+    pub(super) redelivers_in_order: bool,
+}
+
 /// Accumulated result of [`Group::pop_from_queue`].
 #[derive(Debug, Default)]
 pub(super) struct PopAccumulator {
@@ -101,7 +108,7 @@ impl ConsumerProgress {
         pop: &Pop,
         queue: &Queue,
         now: DualClockTime,
-        has_version_3: bool,
+        records_start_offsets: bool,
     ) -> &mut PopState {
         self.is_uncommitted = false;
         self.skipped = None;
@@ -112,7 +119,7 @@ impl ConsumerProgress {
 
         let start = match self.offset {
             Some(offset) => offset,
-            None if pop.from_first && has_version_3 => queue.first_offset(),
+            None if pop.from_first && records_start_offsets => queue.first_offset(),
             None => initial_offset(&pop.topic, queue, now.wall_ms),
         };
 
@@ -139,7 +146,7 @@ struct QueuePop<'a> {
     earlier_retries_of: &'a dyn Fn(Position) -> u32,
     now: DualClockTime,
     is_ordered: bool,
-    has_version_3: bool,
+    redelivers_in_order: bool,
     retries_max: u32,
     /// Number of messages that the pop may take from this queue.
     capacity: usize,
@@ -225,7 +232,7 @@ impl QueuePop<'_> {
 
         // If the first message gets a retry, the later ones that were already acknowledged must
         // be processed again after it.
-        if self.is_ordered && self.has_version_3 {
+        if self.is_ordered && self.redelivers_in_order {
             let is_retried = |(offset, first): (&u64, &InFlightMessage)| {
                 !self.is_exhausted(*offset, first.sent_attempts())
             };
@@ -241,8 +248,8 @@ impl QueuePop<'_> {
     fn redeliver(&mut self, pop_state: &mut PopState, due_offsets: Vec<u64>) {
         // Before log version 3, an ordered queue counts an attempt for every message, and has no
         // dead letters.
-        let attempts_only_first = self.is_ordered && self.has_version_3;
-        let has_dead_letters = self.has_version_3 || !self.is_ordered;
+        let attempts_only_first = self.is_ordered && self.redelivers_in_order;
+        let has_dead_letters = self.redelivers_in_order || !self.is_ordered;
 
         for (index, offset) in due_offsets.into_iter().enumerate() {
             if self.assigned_count == self.capacity {
@@ -308,7 +315,7 @@ impl Group {
         mut source: PopSource<'_>,
         earlier_retries_of: &dyn Fn(Position) -> u32,
         now: DualClockTime,
-        has_version_3: bool,
+        rules: PopRules,
         popped: &mut PopAccumulator,
     ) {
         let is_ordered = self.config.is_ordered || pop.is_ordered;
@@ -320,7 +327,7 @@ impl Group {
             return;
         }
 
-        let pop_state = progress.prepare_pop(pop, source.queue, now, has_version_3);
+        let pop_state = progress.prepare_pop(pop, source.queue, now, rules.records_start_offsets);
         source.drop_stale_selection(pop_state);
 
         let mut queue_pop = QueuePop {
@@ -330,7 +337,7 @@ impl Group {
             earlier_retries_of,
             now,
             is_ordered,
-            has_version_3,
+            redelivers_in_order: rules.redelivers_in_order,
             retries_max,
             capacity: (pop.count as usize).saturating_sub(popped.deliveries.len()),
             assigned_count: 0,

@@ -56,7 +56,7 @@ impl Broker {
         let last = self.head.marks.back();
         if last.is_none_or(|(ms, _)| ms + MARK_INTERVAL_MS <= now_ms) {
             self.head.marks.push_back((now_ms, index));
-            if self.has_version_5() {
+            if self.thins_time_marks() {
                 thin_marks(&mut self.head.marks, now_ms, |(time_ms, _)| time_ms);
             }
         }
@@ -82,7 +82,7 @@ impl Broker {
 
         // From log version 5 on, keys stay until they are sealed, because their topic may have a
         // longer retention time.
-        if !self.has_version_5() {
+        if !self.has_topic_retention() {
             let Some(cutoff) = default_cutoff else {
                 return CommandResult::Done;
             };
@@ -98,7 +98,7 @@ impl Broker {
         // The budget bounds how long one command blocks the log. The topic map is cloned, which is
         // cheap, because trimming modifies it during the loop.
         for (name, topic) in self.topics.clone().iter_from(first_topic.clone()) {
-            let cutoff = if self.has_version_5() {
+            let cutoff = if self.has_topic_retention() {
                 self.cutoff_for(now_ms, effective_keep_ms(&topic.config, rule, keep_ms_max))
             } else {
                 default_cutoff
@@ -162,7 +162,7 @@ impl Broker {
             return;
         };
 
-        if self.has_version_5() {
+        if self.has_topic_retention() {
             // Marks are only thinned, because a topic may have any retention time. Only nodes of
             // earlier releases request deduplication.
             self.recent = DeduplicationWindow::default();
@@ -190,7 +190,7 @@ impl Broker {
     /// Drops the marks and clock offsets that are no longer needed. Used before log version 4.
     fn forget_unused_marks(&mut self, mut old_count: usize, before: u64) {
         let needed = self.oldest_origin().unwrap_or(before).min(before);
-        if self.has_version_3() {
+        if self.keeps_unread_messages() {
             // Keep the marks of retained messages. A message that is kept now may later expire
             // under another rule, which needs its age.
             let marks = &self.head.marks;
@@ -214,14 +214,14 @@ impl Broker {
         end: u64,
     ) -> u64 {
         let cutoff_index = cutoff.index;
-        let has_version_3 = self.has_version_3();
+        let keeps_unread_messages = self.keeps_unread_messages();
 
         // A delayed message or a dead letter may have been stored long before it entered this
         // queue, and its retention time starts when it entered. Before log version 5, that holds
         // only if no group consumes the queue.
         let first_late = self.first_late_since(name, number, cutoff.time_ms);
         let end_before_late = first_late.map_or(end, |offset| offset.min(end));
-        let end = if self.has_version_5() {
+        let end = if self.has_topic_retention() {
             end_before_late
         } else {
             end
@@ -236,7 +236,7 @@ impl Broker {
                 let first = self.first_unexpired_offset(queue, cutoff_index, end);
                 // A group's offset can be before the start of the queue. From log version 3 on,
                 // the messages that an earlier pass deleted are not counted as lost again.
-                let counted_until = if has_version_3 {
+                let counted_until = if keeps_unread_messages {
                     queue.first_offset()
                 } else {
                     0
@@ -246,7 +246,7 @@ impl Broker {
             }
             // No group consumes the queue. Older log versions must keep their own rule, so that all
             // replicas delete the same messages during an upgrade.
-            None if !has_version_3 => self.first_unexpired_offset(queue, cutoff_index, end),
+            None if !keeps_unread_messages => self.first_unexpired_offset(queue, cutoff_index, end),
             None if rule.keeps_unread => queue.first_offset(),
             None => {
                 let first = self.first_unexpired_offset(queue, cutoff_index, end_before_late);
@@ -316,7 +316,7 @@ impl Broker {
             .and_then(|group| self.group(group));
         offsets
             .min()
-            .or(owner.filter(|_| self.has_version_3()).map(|_| 0))
+            .or(owner.filter(|_| self.keeps_unread_messages()).map(|_| 0))
     }
 }
 

@@ -63,7 +63,7 @@ pub(super) struct NewHalfMessage {
 
 impl Broker {
     pub(super) fn add_half(&mut self, position: Position, request: NewHalfMessage, now_ms: u64) {
-        let delay_ms = if request.check_after_s > 0 && self.has_version_3() {
+        let delay_ms = if request.check_after_s > 0 && self.honours_first_check_delay() {
             u64::from(request.check_after_s) * 1_000
         } else {
             self.head.checks.first_ms
@@ -75,7 +75,9 @@ impl Broker {
             since_ms: now_ms,
             checks: 0,
             unsent_checks: 0,
-            producer_group: self.has_version_5().then_some(request.producer_group),
+            producer_group: self
+                .records_producer_groups()
+                .then_some(request.producer_group),
             check_ms,
             due_ms: request.due_ms,
         };
@@ -123,7 +125,7 @@ impl Broker {
         output: &mut Output<Self>,
     ) {
         let schedule = self.head.checks;
-        let counts_when_sent = self.has_version_5();
+        let counts_when_sent = self.counts_only_sent_attempts();
         let Some(half) = self.waiting.halves.get_mut(&position) else {
             return;
         };

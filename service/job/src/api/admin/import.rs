@@ -147,7 +147,7 @@ pub(super) async fn import_jobs(jobs: Jobs, call: ApiRequest) -> Reply<JobImport
     let query: JobImportQuery = call.query()?;
     require_upgrade(&jobs).await?;
     // An earlier log version takes the import without its zone.
-    let _ = require_version(&jobs, Scheduler::has_version_5).await;
+    let _ = require_version(&jobs, Scheduler::stores_time_zone).await;
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
 
     let dry_run = query.dry_run;

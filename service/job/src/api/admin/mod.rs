@@ -123,7 +123,7 @@ impl From<ChangeError> for ApiError {
 
 /// Fails unless all nodes can apply the commands of log version 3.
 pub(super) async fn require_upgrade(jobs: &Jobs) -> Result<(), ApiError> {
-    require_version(jobs, Scheduler::has_version_3).await
+    require_version(jobs, Scheduler::has_extended_commands).await
 }
 
 /// Fails unless the log has the version that `has_version` checks.
@@ -232,7 +232,7 @@ fn describe_job(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
         paused: job.is_paused,
         stopped: job.is_stopped(),
         // A node without log version 4 would reject this key in a `PUT`.
-        xxl_rules: job.has_xxl_rules() && jobs.with_state(Scheduler::has_version_4),
+        xxl_rules: job.has_xxl_rules() && jobs.with_state(Scheduler::has_xxl_job_rules),
         next: upcoming,
         open: job.open,
         runs: job.runs,
@@ -372,7 +372,7 @@ async fn put_job(jobs: Jobs, call: ApiRequest) -> Reply<api::Job> {
     let spec = Box::new(spec);
     // Use the oldest command that can express the request, so that it works during an upgrade.
     let command = if xxl_rules == Some(true) {
-        require_version(&jobs, Scheduler::has_version_4).await?;
+        require_version(&jobs, Scheduler::has_xxl_job_rules).await?;
         Command::PutWithXxlRules {
             name: name.to_owned(),
             spec,

@@ -68,7 +68,7 @@ pub(super) async fn retire_old_token(jobs: Jobs, call: ApiRequest) -> Reply<Empt
 }
 
 async fn change_token(jobs: &Jobs, call: &ApiRequest, change: TokenChange) -> Result<(), ApiError> {
-    require_version(jobs, Scheduler::has_version_5).await?;
+    require_version(jobs, Scheduler::stores_application_tokens).await?;
 
     let app = call.path_parameter("app");
     let command = Command::ChangeToken {

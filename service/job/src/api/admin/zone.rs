@@ -64,7 +64,7 @@ pub(super) async fn put_zone(jobs: Jobs, call: ApiRequest) -> Reply<JobZone> {
         ));
     }
 
-    require_version(&jobs, Scheduler::has_version_5).await?;
+    require_version(&jobs, Scheduler::stores_time_zone).await?;
     jobs.submit_change(Command::SetZone(zone)).await?;
     jobs.host.read_barrier(SUBMIT_TIMEOUT).await;
     get_zone(jobs, call).await
@@ -102,7 +102,7 @@ pub(super) fn adopt_imported_zone(
     let Some(zone) = imported else {
         return Ok(None);
     };
-    if !jobs.with_state(Scheduler::has_version_5) {
+    if !jobs.with_state(Scheduler::stores_time_zone) {
         notes.push(format!(
             "The cluster's time zone is not stored until all nodes are upgraded. Set job.zone to \
              {zone}, so that new jobs use it."

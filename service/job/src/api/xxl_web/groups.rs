@@ -92,7 +92,7 @@ pub(super) async fn add_group(call: &WebCall) -> Result<Value, ApiError> {
         .jobs()
         .with_state(|scheduler| scheduler.groups().get(&group.app).is_some())
     {
-        require_version(call.jobs(), Scheduler::has_version_4).await?;
+        require_version(call.jobs(), Scheduler::has_several_groups_per_application).await?;
         call.submit_change(Command::AddGroup(group)).await?;
         return Ok(success_envelope(()));
     }

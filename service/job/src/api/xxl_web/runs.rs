@@ -182,7 +182,7 @@ pub(super) async fn kill_requested_run(call: &WebCall) -> Result<Value, ApiError
     let run = find_run(call.jobs(), call.form.required("id")?).await?;
     call.writable_job(run.job)?;
 
-    let command = if call.jobs().with_state(Scheduler::has_version_4) {
+    let command = if call.jobs().with_state(Scheduler::kills_single_attempts) {
         Command::KillAttempt
     } else {
         Command::KillRun

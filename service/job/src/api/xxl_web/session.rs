@@ -99,7 +99,7 @@ impl JobAccess {
 
         // A node without log version 4 would reject a scoped token.
         if self.login.is_enabled()
-            && require_version(jobs, Scheduler::has_version_4)
+            && require_version(jobs, Scheduler::accepts_scoped_tokens)
                 .await
                 .is_ok()
         {

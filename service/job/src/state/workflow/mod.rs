@@ -136,8 +136,9 @@ impl Scheduler {
             }
 
             for (index, is_selected) in ready {
-                let is_excluded = self.has_version_4() && self.assign_branch(id, index);
-                let is_undecided = self.has_version_4()
+                let is_excluded =
+                    self.excludes_joins_after_failures() && self.assign_branch(id, index);
+                let is_undecided = self.excludes_joins_after_failures()
                     && !is_excluded
                     && self
                         .run(id)
@@ -298,7 +299,7 @@ impl Scheduler {
         output: &mut Output<Self>,
     ) {
         let now_ms = self.head.now_ms;
-        let has_version_4 = self.has_version_4();
+        let records_step_details = self.records_step_details();
         let Some(step) = &run.step else { return };
         let is_killed_with_workflow = run.state == RunState::Killed
             && self
@@ -313,8 +314,8 @@ impl Scheduler {
             return;
         }
 
-        status.needs_operator |= has_version_4 && is_killed_with_workflow;
-        status.record_shard_result(run, now_ms, has_version_4);
+        status.needs_operator |= records_step_details && is_killed_with_workflow;
+        status.record_shard_result(run, now_ms, records_step_details);
         self.advance_workflow(step.run, output);
     }
 }

@@ -115,7 +115,7 @@ impl Scheduler {
                     "has not failed, or a later step has handled its failure",
                 ));
             }
-            StepAction::Skip if progress.steps[index].approval && self.has_version_4() => {
+            StepAction::Skip if progress.steps[index].approval && self.requires_approvals() => {
                 return Err(conflict(
                     "is an approval and cannot be skipped; retry it to request the approval again",
                 ));

@@ -85,7 +85,12 @@ impl StepProgress {
     }
 
     /// Records the last attempt of a shard, and finishes the step after its last shard.
-    pub(super) fn record_shard_result(&mut self, run: &Run, now_ms: u64, has_version_4: bool) {
+    pub(super) fn record_shard_result(
+        &mut self,
+        run: &Run,
+        now_ms: u64,
+        records_step_details: bool,
+    ) {
         let message = run
             .outcome
             .as_ref()
@@ -93,7 +98,7 @@ impl StepProgress {
             .unwrap_or_default();
 
         // These details let a late result of a lost shard settle the step afterwards.
-        if has_version_4 {
+        if records_step_details {
             match run.state {
                 RunState::Succeeded => {}
                 RunState::Unknown => _ = self.lost_shards.insert(run.shard),
@@ -124,7 +129,7 @@ impl StepProgress {
 
         // The result of several shards is a JSON array in shard order.
         let mut results = Vec::from_iter(std::mem::take(&mut self.shard_results).into_values());
-        let is_sharded_result = has_version_4 && results.len() > 1;
+        let is_sharded_result = records_step_details && results.len() > 1;
         let result = match results.len() {
             1 => results.swap_remove(0),
             _ => serde_json::to_string(&results).unwrap_or_default(),

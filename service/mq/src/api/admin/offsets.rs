@@ -36,7 +36,7 @@ pub(super) async fn delete_subscription(messages: MessageLog, call: ApiRequest) 
         "group {group} has no offset in topic {topic}"
     )));
     for log in messages.all_logs() {
-        if !log.wait_for_version(Broker::has_version_7).await {
+        if !log.wait_for_version(Broker::tracks_subscription_use).await {
             return Err(ApiError::not_upgraded());
         }
         log.catch_up().await;

@@ -83,7 +83,9 @@ async fn update_in_log<T: Config>(
     expected: VersionQuery,
     change: &(dyn Fn(Option<T>) -> T + Sync),
 ) -> Result<T, ApiError> {
-    if expected.expected_version.is_some() && !log.wait_for_version(Broker::has_version_6).await {
+    if expected.expected_version.is_some()
+        && !log.wait_for_version(Broker::has_conditional_changes).await
+    {
         return Err(ApiError::not_upgraded());
     }
 
@@ -92,7 +94,7 @@ async fn update_in_log<T: Config>(
         expected.check(T::KIND, name, current.as_ref().map(content_version))?;
 
         let config = change(current.clone());
-        let has_conditions = log.state().lock().has_version_6();
+        let has_conditions = log.state().lock().has_conditional_changes();
         let command = if has_conditions {
             config.clone().store_if(current)
         } else {

@@ -108,7 +108,7 @@ impl MessageLog {
                 // The selection ends before a message that this node does not have yet.
                 Ok(None) => break,
                 // The pop releases an unreadable message, and a later one evaluates the filter.
-                Err(_) if self.state().lock().has_version_5() => true,
+                Err(_) if self.state().lock().counts_only_sent_attempts() => true,
                 Err(error) => return Err(error),
             };
 

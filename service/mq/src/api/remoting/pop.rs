@@ -17,6 +17,7 @@ use super::session::ClientConnection;
 use crate::api::clients::pop_client_id;
 use crate::api::filter::MessageFilter;
 use crate::api::{DeliveredMessage, MessageLog, long_poll};
+use crate::state::Broker;
 use crate::state::{Command, CommandResult, Pop, Receipt, checksum, retry_topic};
 
 /// Maximum number of messages per pop. RocketMQ has the same limit.
@@ -36,7 +37,7 @@ pub(super) async fn pop_messages(peer: &ClientConnection, request: &Request) -> 
     let messages = &peer.messages;
     let (pop, filter) = parse_pop(peer, request)?;
     let hide_ms = pop.hide_ms;
-    if pop.is_ordered && !messages.wait_for_version_5().await {
+    if pop.is_ordered && !messages.wait_for_version(Broker::has_ordered_pops).await {
         let reason = "ordered pops are available after all members are upgraded";
         return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
     }

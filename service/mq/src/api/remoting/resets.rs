@@ -50,8 +50,8 @@ pub(super) async fn record_pull(
         queue,
         link,
     } = key.clone();
-    let has_version_7 = messages.state().lock().has_version_7();
-    let command = if has_version_7 {
+    let tracks_reached_resets = messages.state().lock().tracks_reached_resets();
+    let command = if tracks_reached_resets {
         Command::ResetReached(ResetReached {
             is_broadcasting: messages.clients().is_broadcasting(&group, link),
             group,

@@ -70,7 +70,7 @@ impl MessageLog {
         let (is_enabled, sealed_index, newest_index) = {
             let state = self.state().lock();
             (
-                state.has_version_4(),
+                state.seals_segments(),
                 state.last_sealed_index(),
                 state.last_applied_index(),
             )

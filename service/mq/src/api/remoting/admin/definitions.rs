@@ -148,7 +148,7 @@ fn topic_command(messages: &MessageLog, topic: TopicDefinition) -> Result<Comman
     config.attributes.remove(SYSTEM_ATTRIBUTE);
     match config.message_type() {
         "LITE" => return Err(invalid_parameter(LITE_REJECTION)),
-        PRIORITY if !messages.state().lock().has_version_7() => {
+        PRIORITY if !messages.state().lock().has_priority_topics() => {
             let reason = "priority topics are available after all members are upgraded";
             return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
         }
@@ -182,7 +182,7 @@ pub(super) async fn set_topic(messages: &MessageLog, request: &Request) -> Handl
         attributes: Some(changes.cold_collect()),
     };
     if changes_text.contains(PRIORITY) {
-        messages.wait_for_version(Broker::has_version_7).await;
+        messages.wait_for_version(Broker::has_priority_topics).await;
     }
     store_definitions(messages, vec![topic], topic_command).await
 }
@@ -264,7 +264,11 @@ pub(super) async fn delete_group(messages: &MessageLog, request: &Request) -> Ha
     // RocketMQ 4 calls the field `removeOffset`.
     let removes_offsets = request.parse_field_or("cleanOffset", false)?
         || request.parse_field_or("removeOffset", false)?;
-    let command = if removes_offsets || !messages.wait_for_version_5().await {
+    let command = if removes_offsets
+        || !messages
+            .wait_for_version(Broker::keeps_offsets_of_deleted_groups)
+            .await
+    {
         Command::DeleteGroup(name)
     } else {
         Command::DeleteGroupKeepingOffsets(name)
