@@ -124,8 +124,8 @@ impl Postgres {
             assert!(chown_status.success());
         }
 
-        let data = postgres.data_directory();
-        let data = data.to_str().unwrap();
+        let data_path = postgres.data_directory();
+        let data = data_path.to_str().unwrap();
         postgres.run_tool(
             "initdb",
             &["-D", data, "-A", "trust", "-U", "postgres", "-N"],

@@ -50,8 +50,12 @@ impl Address {
         }
 
         let (origin, path) = Origin::parse(text)?;
-        let authority = text.split_once("://").map_or(text, |(_, rest)| rest);
-        let authority = authority.split(['/', '#']).next().unwrap_or_default();
+        let authority = text
+            .split_once("://")
+            .map_or(text, |(_, rest)| rest)
+            .split(['/', '#'])
+            .next()
+            .unwrap_or_default();
         let after_host = authority
             .rsplit_once(']')
             .map_or(authority, |(_, rest)| rest);

@@ -155,8 +155,10 @@ impl Request {
     ) -> Result<(), Error> {
         let (client, origin, head) = self.prepare(to).await?;
 
-        let response = client.stream(&origin, head, self.body).await;
-        let response = response.map_err(|error| to.unreachable_error(error))?;
+        let response = client
+            .stream(&origin, head, self.body)
+            .await
+            .map_err(|error| to.unreachable_error(error))?;
 
         let status = response.status();
         let mut body = response.into_body();

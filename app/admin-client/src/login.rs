@@ -79,10 +79,13 @@ impl Login {
             ));
         }
 
-        let cookie = response.headers().get("set-cookie");
-        let cookie = cookie.and_then(|cookie| cookie.to_str().ok()?.split(';').next());
-        let token = cookie.and_then(|cookie| cookie.strip_prefix("diwan-session="));
-        let token = token.ok_or_else(|| Error::Login(address.clone(), self.user.clone()))?;
+        let cookie = response
+            .headers()
+            .get("set-cookie")
+            .and_then(|cookie| cookie.to_str().ok()?.split(';').next());
+        let token = cookie
+            .and_then(|cookie| cookie.strip_prefix("diwan-session="))
+            .ok_or_else(|| Error::Login(address.clone(), self.user.clone()))?;
         Ok(token.to_owned())
     }
 }

@@ -274,8 +274,8 @@ async fn list_loggers(State(facts): State<Facts>) -> Response {
         );
     };
 
-    let all = levels.all();
-    let all = all
+    let levels_by_name = levels.all();
+    let all = levels_by_name
         .keys()
         .map(|name| (name.clone(), describe_level(levels, name)));
     let all: Map<String, Value> = all.collect();

@@ -224,8 +224,9 @@ async fn run_attempt(
         thread::spawn_cancellable(cancelled, async move { health_check.check().await })
     });
 
-    let result = tokio::time::timeout(timeout, task).await;
-    let result = result.map_err(|_| timeout_error())?;
+    let result = tokio::time::timeout(timeout, task)
+        .await
+        .map_err(|_| timeout_error())?;
     *unfinished = None;
     let outcome = result.map_err(|_| "the check panicked")?;
     outcome.ok_or_else(timeout_error)?

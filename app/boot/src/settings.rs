@@ -325,8 +325,9 @@ mod tests {
         text: &str,
         variables: &[(&str, &str)],
     ) -> Result<(Shop, Framework), SettingsError> {
-        let variables = variables.iter();
-        let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let variables = variables
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         from("my-shop", "settings.toml", text, variables)
     }
 

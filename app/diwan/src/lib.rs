@@ -32,7 +32,7 @@
 
 /// Compiles the examples in the documentation as doc tests.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/tx.md")]
+#[doc = include_str!("../../../docs/guides/tx-rust.md")]
 struct Transactions;
 
 #[cfg(doctest)]

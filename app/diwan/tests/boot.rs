@@ -48,8 +48,9 @@ async fn build_application(app: App<Settings>) -> Result<App> {
     };
 
     blocks_in("main")().await?;
-    let app = app.on_ready("early", blocks_in("on_ready"));
-    let app = app.on_stop("late", blocks_in("on_stop"));
+    let app = app
+        .on_ready("early", blocks_in("on_ready"))
+        .on_stop("late", blocks_in("on_stop"));
 
     // The only required check. A file simulates the database.
     let database_exists = move || {

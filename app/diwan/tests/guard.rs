@@ -47,8 +47,10 @@ async fn blocked_calls_get_a_retry_delay() {
     // Client and server share this process's rules, so the typed client is blocked before it sends
     // the request.
     add_flow_rules(r#"[{"resource": "com.x.Limited#say(java.lang.String)", "count": 0}]"#);
-    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(LimitedService));
-    let server = server.start().unwrap();
+    let server = Server::builder("127.0.0.1:0")
+        .publish(LimitedServer::new(LimitedService))
+        .start()
+        .unwrap();
     let url = format!("bolt://{}", server.local_addr());
     let client = LimitedClient::direct(&url, ConsumerOptions::default()).unwrap();
 
@@ -75,8 +77,10 @@ async fn each_argument_value_has_its_own_limit() {
     let rule = r#"{"param": [{"resource": "com.x.Limited#greet(java.lang.String,int)", "paramIdx": 0, "count": 2, "durationInSec": 60}]}"#;
     Guard::global().set_rules(Rules::parse(rule).unwrap());
 
-    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(LimitedService));
-    let server = server.start().unwrap();
+    let server = Server::builder("127.0.0.1:0")
+        .publish(LimitedServer::new(LimitedService))
+        .start()
+        .unwrap();
     let url = format!("bolt://{}", server.local_addr());
 
     // Client and server share this process's counters, so each call is counted twice.
@@ -93,8 +97,10 @@ async fn pacing_rule_queues_calls() {
     let pace = r#"[{"resource": "com.x.Limited#paced()", "count": 20, "controlBehavior": 2, "maxQueueingTimeMs": 5000}]"#;
     add_flow_rules(pace);
 
-    let server = Server::builder("127.0.0.1:0").publish(LimitedServer::new(LimitedService));
-    let server = server.start().unwrap();
+    let server = Server::builder("127.0.0.1:0")
+        .publish(LimitedServer::new(LimitedService))
+        .start()
+        .unwrap();
     let url = format!("bolt://{}", server.local_addr());
     let client = LimitedClient::direct(&url, ConsumerOptions::default()).unwrap();
 
@@ -184,8 +190,9 @@ async fn rules_apply_to_guarded_functions_and_layers() {
     let refused = guarded_blocking().unwrap_err();
     assert_eq!(&*refused.resource, "guarded-blocking");
 
-    let layered = ServiceBuilder::new().layer(GuardLayer::new("guarded-layer"));
-    let mut layered = layered.service(service_fn(async |number: u32| Ok::<_, Refused>(number)));
+    let mut layered = ServiceBuilder::new()
+        .layer(GuardLayer::new("guarded-layer"))
+        .service(service_fn(async |number: u32| Ok::<_, Refused>(number)));
     assert_eq!(layered.ready().await.unwrap().call(7).await.unwrap(), 7);
 
     let mut refused = 0;

@@ -57,8 +57,10 @@ impl Billing for Cashier {
 
 #[tokio::test]
 async fn values_and_exceptions_survive_fastjson2_and_gzip() {
-    let server = all_bindings_builder().publish(BillingServer::new(Cashier));
-    let server = server.start().unwrap();
+    let server = all_bindings_builder()
+        .publish(BillingServer::new(Cashier))
+        .start()
+        .unwrap();
     let prices = [("tea", "19.90".parse().ok()), ("cake", None)];
     let invoice = Invoice {
         state: State::New,
@@ -112,8 +114,10 @@ async fn values_and_exceptions_survive_fastjson2_and_gzip() {
 
 #[tokio::test]
 async fn a_call_carries_the_token_of_its_provider() {
-    let server = all_bindings_builder().publish(BillingServer::new(Cashier));
-    let server = server.start().unwrap();
+    let server = all_bindings_builder()
+        .publish(BillingServer::new(Cashier))
+        .start()
+        .unwrap();
 
     for scheme in ["dubbo", "tri"] {
         let url = format!("{scheme}://{}?token=secret", server.local_addr());
@@ -125,8 +129,10 @@ async fn a_call_carries_the_token_of_its_provider() {
 
 #[tokio::test]
 async fn the_timeout_of_a_method_replaces_that_of_its_service() {
-    let server = all_bindings_builder().publish(HelloServer::new(HelloService::default()));
-    let server = server.start().unwrap();
+    let server = all_bindings_builder()
+        .publish(HelloServer::new(HelloService::default()))
+        .start()
+        .unwrap();
     let url = format!(
         "dubbo://{}?timeout=30000&sleep.timeout=20",
         server.local_addr()
@@ -168,8 +174,10 @@ impl Codes for FailingService {
 
 #[tokio::test]
 async fn a_grpc_method_returns_any_status() {
-    let server = all_bindings_builder().publish(CodesServer::new(FailingService));
-    let server = server.start().unwrap();
+    let server = all_bindings_builder()
+        .publish(CodesServer::new(FailingService))
+        .start()
+        .unwrap();
     let url = format!("tri://{}", server.local_addr());
     let client = CodesClient::direct(&url, long_timeout_options()).unwrap();
 

@@ -202,11 +202,15 @@ async fn a_service_is_listed_once_it_is_ready() {
     let registry = start_registry(any_port());
     let (provider_registry, mut events) = start_client_with_events(options_for(registry.addr()));
     let flag = Arc::new(AtomicBool::new(false));
-    let gated = Published::from(hello_service("")).unique_id("gated");
-    let gated = gated.health(FlagHealthCheck(flag.clone()));
-    let server = server_builder().publish(hello_service("")).publish(gated);
-    let server = server.register(&provider_registry, Announcement::default());
-    let server = server.start().unwrap();
+    let gated = Published::from(hello_service(""))
+        .unique_id("gated")
+        .health(FlagHealthCheck(flag.clone()));
+    let server = server_builder()
+        .publish(hello_service(""))
+        .publish(gated)
+        .register(&provider_registry, Announcement::default())
+        .start()
+        .unwrap();
 
     let event = wait_for_event(&mut events, |event| {
         matches!(event, RegistryEvent::Registered { .. })

@@ -24,7 +24,7 @@ pub fn read_types(path: &Path) -> Result<Types, TypesFileError> {
     if std::fs::metadata(path).map_err(io)?.len() > FILE_BYTES_MAX {
         return Err(TypesFileError::TooLarge(path.to_owned()));
     }
-    let text = std::fs::read(path).map_err(io)?;
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
+    let content = std::fs::read(path).map_err(io)?;
+    let text = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&content);
     serde_json::from_slice(text).map_err(|error| TypesFileError::Invalid(path.to_owned(), error))
 }

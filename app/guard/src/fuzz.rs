@@ -22,8 +22,9 @@ pub fn fuzz_rules(data: &[u8]) {
 
 /// Returns the seed corpus.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let timelines = include_str!("../tests/timelines/named.jsonl").lines();
-    let timelines = timelines.map(|line| line.as_bytes().to_vec());
+    let timelines = include_str!("../tests/timelines/named.jsonl")
+        .lines()
+        .map(|line| line.as_bytes().to_vec());
     timelines
         .chain(diwan_wire_sentinel::fuzz::rule_file_seeds())
         .collect()

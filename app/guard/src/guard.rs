@@ -542,8 +542,8 @@ impl Guard {
     #[must_use]
     pub fn fork(&self) -> Self {
         let rules = self.0.rules.lock().clone();
-        let cells = self.0.cells.read();
-        let cells = cells.iter().map(|(name, cell)| {
+        let cells_by_name = self.0.cells.read();
+        let cells = cells_by_name.iter().map(|(name, cell)| {
             let copy = ResourceCell {
                 name: name.clone(),
                 is_tracked: cell.is_tracked.load(Relaxed).into(),

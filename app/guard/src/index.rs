@@ -86,8 +86,10 @@ impl RuleIndex {
 
     /// Returns the rules of a resource, or `None` if no rule involves it.
     pub(crate) fn rules_of(&self, resource: &str) -> Option<ResourceRules> {
-        let matching = self.patterns.iter();
-        let matching = matching.filter(|(pattern, _)| pattern.is_match(resource));
+        let matching = self
+            .patterns
+            .iter()
+            .filter(|(pattern, _)| pattern.is_match(resource));
         let named = self.named.get(resource).into_iter();
 
         let mut merged: Option<ResourceRules> = None;

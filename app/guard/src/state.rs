@@ -660,8 +660,11 @@ impl ResourceState {
                 _ => None,
             }
         });
-        let listed = self.authority.iter().flat_map(|rule| &rule.callers);
-        let listed = listed.map(|caller| (caller.as_str(), ""));
+        let listed = self
+            .authority
+            .iter()
+            .flat_map(|rule| &rule.callers)
+            .map(|caller| (caller.as_str(), ""));
         let mut calls = std::iter::once(("", "")).chain(named).chain(listed);
 
         let rejection_text = calls.find_map(|(caller, entrance)| {
@@ -686,8 +689,11 @@ impl ResourceState {
         });
 
         // An allow list blocks callers that no trial call represents.
-        let allow_list = self.authority.as_ref().filter(|rule| rule.is_allow_list);
-        let allow_list = allow_list.filter(|rule| !rule.is_shadow);
+        let allow_list = self
+            .authority
+            .as_ref()
+            .filter(|rule| rule.is_allow_list)
+            .filter(|rule| !rule.is_shadow);
         rejection_text.or(exhausted_param).or_else(|| {
             let callers = allow_list?.callers.join(", ");
             Some(format!("authority rule: only {callers} may call"))

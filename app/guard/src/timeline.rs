@@ -339,8 +339,8 @@ fn format_pass_decision(ns: u64) -> String {
     if ns == 0 {
         return "pass".into();
     }
-    let ms = format!("{}.{:06}", ns / NS_PER_MS, ns % NS_PER_MS);
-    let ms = ms.trim_end_matches('0').trim_end_matches('.');
+    let padded_ms = format!("{}.{:06}", ns / NS_PER_MS, ns % NS_PER_MS);
+    let ms = padded_ms.trim_end_matches('0').trim_end_matches('.');
     format!("pass+{ms}")
 }
 

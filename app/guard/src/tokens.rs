@@ -172,8 +172,10 @@ fn set_served(is_served: bool) {
 
 /// Fetches tokens until the connection fails or a different server is configured.
 fn fetch_tokens_from(server: &str, namespace: &str) -> io::Result<()> {
-    let addr = server.to_socket_addrs()?.next();
-    let addr = addr.ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let addr = server
+        .to_socket_addrs()?
+        .next()
+        .ok_or(io::ErrorKind::AddrNotAvailable)?;
     let stream = TcpStream::connect_timeout(&addr, RETRY_DELAY)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(RETRY_DELAY))?;

@@ -160,8 +160,9 @@ impl CallStatistics {
     /// Returns the number of calls that passed in the previous full second.
     pub(crate) fn pass_of_previous_second(&self, now_ms: u64) -> u64 {
         let second = (now_ms / 1_000).wrapping_sub(1);
-        let live = [&self.current, &self.previous].into_iter();
-        let live = live.filter(|bucket| bucket.start / 1_000 == second);
+        let live = [&self.current, &self.previous]
+            .into_iter()
+            .filter(|bucket| bucket.start / 1_000 == second);
         let kept = self.seconds[(second % 2) as usize];
         let kept = if kept.0 == second { kept.1 } else { 0 };
         kept + live

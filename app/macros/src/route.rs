@@ -25,13 +25,14 @@ pub(crate) fn validate_route(route: &LitStr, parameters: &[String]) -> Result<()
         let name = part
             .strip_prefix('{')
             .and_then(|rest| rest.strip_suffix('}'));
-        let name = name.filter(|name| parameters.iter().any(|parameter| parameter == name));
-        let name = name.ok_or_else(|| {
-            Error::new_spanned(
-                route,
-                format!("`{part}` is not the name of a parameter in braces"),
-            )
-        })?;
+        let name = name
+            .filter(|name| parameters.iter().any(|parameter| parameter == name))
+            .ok_or_else(|| {
+                Error::new_spanned(
+                    route,
+                    format!("`{part}` is not the name of a parameter in braces"),
+                )
+            })?;
         unused.retain(|candidate| *candidate != name);
     }
 

@@ -61,8 +61,7 @@ pub(crate) fn span_name(arguments: TokenStream, item: &ItemFn) -> Result<String>
     if arguments.is_empty() {
         return Ok(item.sig.ident.to_string());
     }
-    let literal = syn::parse2::<LitStr>(arguments);
-    let literal = literal.map_err(|error| {
+    let literal = syn::parse2::<LitStr>(arguments).map_err(|error| {
         let message = "expected the span name as a string literal: `#[diwan::traced(\"pay\")]`";
         Error::new(error.span(), message)
     })?;

@@ -53,9 +53,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut missing: BTreeSet<String> = (0..10).map(|number| format!("order {number}")).collect();
     missing.extend(["committed".to_owned(), "committed later".to_owned()]);
     while !missing.is_empty() {
-        let text = timeout(WAIT_TIMEOUT, arrivals.recv()).await;
-        let text = text.map_err(|_| format!("these messages did not arrive: {missing:?}"))?;
-        let text = text.ok_or("the consumer has stopped")?;
+        let text = timeout(WAIT_TIMEOUT, arrivals.recv())
+            .await
+            .map_err(|_| format!("these messages did not arrive: {missing:?}"))?
+            .ok_or("the consumer has stopped")?;
         if text == "rolled back" {
             return Err("received a message whose transaction was rolled back".into());
         }

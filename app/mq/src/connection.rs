@@ -51,8 +51,9 @@ impl Connection {
         let no_response = |reason: &dyn ToString| MqError::no_response(address, reason.to_string());
 
         let connected = timeout(wait_max, TcpStream::connect(address)).await;
-        let stream = connected.map_err(|_| no_response(&"timed out while connecting"))?;
-        let stream = stream.map_err(|error| no_response(&error))?;
+        let stream = connected
+            .map_err(|_| no_response(&"timed out while connecting"))?
+            .map_err(|error| no_response(&error))?;
         stream
             .set_nodelay(true)
             .map_err(|error| no_response(&error))?;

@@ -101,8 +101,9 @@ impl Consumer {
     {
         options.validate(group)?;
 
-        let subscriptions = subscriptions.into_iter();
-        let subscriptions = subscriptions.map(|(topic, tags)| (topic.into(), tags.into()));
+        let subscriptions = subscriptions
+            .into_iter()
+            .map(|(topic, tags)| (topic.into(), tags.into()));
         let mut subscriptions: BTreeMap<String, String> = subscriptions.collect();
         if subscriptions.is_empty() {
             return Err(MqError::Options(
@@ -285,8 +286,9 @@ impl ConsumerState {
             .brokers
             .iter()
             .find(|candidate| candidate.name == broker);
-        let address = candidate.and_then(|candidate| candidate.addresses.first_key_value());
-        let address = address.map(|(_, address)| address.clone());
+        let address = candidate
+            .and_then(|candidate| candidate.addresses.first_key_value())
+            .map(|(_, address)| address.clone());
         address.ok_or_else(|| MqError::NoTopic(topic.to_owned()))
     }
 
@@ -379,8 +381,10 @@ impl ConsumerState {
         let wait_max = LONG_POLL_TIMEOUT + self.client.options.request_timeout;
         let (response, body) = broker.request(command, b"", wait_max).await?;
 
-        let next_offset = response.fields.get("nextBeginOffset");
-        let next_offset = next_offset.and_then(|text| text.parse().ok());
+        let next_offset = response
+            .fields
+            .get("nextBeginOffset")
+            .and_then(|text| text.parse().ok());
         match response.code {
             response::SUCCESS => {
                 let messages = ReceivedMessage::read_all(&body)?;
@@ -442,8 +446,11 @@ async fn consume_queue(
     queue: Queue,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let wanted_tags = shared.subscriptions.get(&queue.topic);
-    let wanted_tags = wanted_tags.map(|tags| parse_tags(tags)).unwrap_or_default();
+    let wanted_tags = shared
+        .subscriptions
+        .get(&queue.topic)
+        .map(|tags| parse_tags(tags))
+        .unwrap_or_default();
 
     // The first pull asks the broker where the group has to start.
     let mut resume_offset = None;

@@ -78,8 +78,9 @@ pub(crate) fn insert_headers<'t>(
     entries: impl IntoIterator<Item = (&'t str, impl AsRef<str>)>,
 ) {
     for (key, value) in entries {
-        let name = HeaderName::from_bytes(key.as_bytes()).ok();
-        let name = name.filter(|name| !is_reserved(name));
+        let name = HeaderName::from_bytes(key.as_bytes())
+            .ok()
+            .filter(|name| !is_reserved(name));
         let value = HeaderValue::from_bytes(value.as_ref().as_bytes()).ok();
 
         let set = name

@@ -176,8 +176,10 @@ impl SpanContext {
 
     /// Formats the context as `tcid=..&spid=..&pspid=..&sample=true&`, followed by any baggage.
     pub fn to_text(&self) -> String {
-        let parent = self.span().rsplit_once('.');
-        let parent = parent.map_or("", |(parent, _)| parent);
+        let parent = self
+            .span()
+            .rsplit_once('.')
+            .map_or("", |(parent, _)| parent);
         let mut text = format!(
             "tcid={}&spid={}&pspid={parent}&sample={}&",
             self.trace(),
@@ -279,8 +281,9 @@ impl SpanContext {
 
     /// Extracts the context from an HTTP header map in a single pass.
     pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        let headers = headers.iter();
-        let headers = headers.map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
+        let headers = headers
+            .iter()
+            .map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
         Self::from_http(collect_headers(&HTTP_HEADERS, headers))
     }
 
@@ -309,8 +312,9 @@ impl SpanContext {
     /// [`to_b3`](Self::to_b3), and `sftc_head`. SOFATracer's HTTP plugins read only the B3 headers.
     pub fn to_any_http(&self) -> Vec<(&'static str, String)> {
         let whole = (HEAD, url_encode(&self.to_text()));
-        let load_test = self.is_load_test();
-        let load_test = load_test.then(|| ("baggage-mark", "T".to_owned()));
+        let load_test = self
+            .is_load_test()
+            .then(|| ("baggage-mark", "T".to_owned()));
         let standard = self.to_http().into_iter().chain(self.to_b3());
         standard.chain([whole]).chain(load_test).collect()
     }
@@ -462,8 +466,9 @@ mod tests {
         assert_eq!(read.to_text(), text);
 
         let bytes = |header: &[(String, String)]| {
-            let header = header.iter();
-            let header = header.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
+            let header = header
+                .iter()
+                .map(|(key, value)| (key.as_bytes(), value.as_bytes()));
             SpanContext::of_request_entries(header, || 1)
         };
         let single_pass = bytes(&header);
@@ -475,8 +480,8 @@ mod tests {
         let untraced = bytes(&[("app".to_owned(), "till".to_owned())]);
         assert_eq!((untraced.span(), untraced.caller()), ("0", "till"));
 
-        let whole = [(FULL_CONTEXT, text), ("app", "till")];
-        let whole = whole.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let whole = [(FULL_CONTEXT, text), ("app", "till")]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
         let whole = SpanContext::from_bolt(lookup_in(&whole)).unwrap();
         assert_eq!((whole.to_text(), whole.caller()), (text.to_owned(), "till"));
 

@@ -383,8 +383,7 @@ mod tests {
 
         let spans = spans.map(|span| (span.name.clone(), span.duration_ns(), span.is_error()));
         let ms = 1_000_000;
-        let wanted = [("GET", 1_449, false), ("GET", 5, true), ("POST", 11, false)];
-        let wanted = wanted
+        let wanted = [("GET", 1_449, false), ("GET", 5, true), ("POST", 11, false)]
             .map(|(name, duration_ms, has_failed)| (name.to_owned(), duration_ms * ms, has_failed));
         assert_eq!(spans.collect::<Vec<_>>(), wanted);
     }

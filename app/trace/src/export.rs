@@ -338,8 +338,15 @@ mod tests {
                         continue;
                     }
 
-                    let length = head.split("Content-Length: ").nth(1).unwrap();
-                    let length = length.lines().next().unwrap().parse().unwrap();
+                    let length = head
+                        .split("Content-Length: ")
+                        .nth(1)
+                        .unwrap()
+                        .lines()
+                        .next()
+                        .unwrap()
+                        .parse()
+                        .unwrap();
                     let mut body = vec![0; length];
                     stream.read_exact(&mut body).unwrap();
 

@@ -148,11 +148,13 @@ impl LogWriter {
 
         let callers = self.statistics.entry(key).or_default();
         let caller = ended.context.caller();
-        let index = callers.iter().position(|(name, _)| **name == *caller);
-        let index = index.unwrap_or_else(|| {
-            callers.push((caller.into(), CallTotals::default()));
-            callers.len() - 1
-        });
+        let index = callers
+            .iter()
+            .position(|(name, _)| **name == *caller)
+            .unwrap_or_else(|| {
+                callers.push((caller.into(), CallTotals::default()));
+                callers.len() - 1
+            });
 
         let sum = &mut callers[index].1;
         sum.calls += 1;

@@ -396,11 +396,13 @@ async fn run_scenarios(url: &str) -> Result<bool, Box<dyn Error>> {
     let mut failed = false;
     for isolation in ["READ COMMITTED", "REPEATABLE READ"] {
         let set = format!("SET SESSION TRANSACTION ISOLATION LEVEL {isolation}");
-        let options = MySqlPoolOptions::new().max_connections(16);
-        let options = options.after_connect(move |connection, _| {
-            let set = sqlx::AssertSqlSafe(set.clone());
-            Box::pin(async move { connection.execute(set).await.map(|_| ()) })
-        });
+        let options =
+            MySqlPoolOptions::new()
+                .max_connections(16)
+                .after_connect(move |connection, _| {
+                    let set = sqlx::AssertSqlSafe(set.clone());
+                    Box::pin(async move { connection.execute(set).await.map(|_| ()) })
+                });
         let database = options.connect(url).await?;
 
         macro_rules! scenario {

@@ -253,8 +253,9 @@ impl TxClient {
         resource: &str,
         application_data: String,
     ) -> Result<i64, TxError> {
-        let registered = self.request_registration(xid, branch_type, resource, application_data);
-        let registered = registered.await;
+        let registered = self
+            .request_registration(xid, branch_type, resource, application_data)
+            .await;
         let tally = &self.shared.tally;
         tally.add_result(&registered, Count::Registered, Count::NotRegistered);
         registered

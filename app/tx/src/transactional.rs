@@ -137,8 +137,10 @@ impl Transactional {
         E: From<TransactionError>,
     {
         let started_at = Instant::now();
-        let xid = client.begin(&self.name, self.timeout).await;
-        let xid = xid.map_err(TransactionError::Begin)?;
+        let xid = client
+            .begin(&self.name, self.timeout)
+            .await
+            .map_err(TransactionError::Begin)?;
 
         if Tracer::global().is_on() {
             diwan_app_trace::set("seata.xid", xid.clone());

@@ -80,8 +80,11 @@ fn main() -> Result<(), BoxError> {
 
         let seconds = started.elapsed().as_secs_f64();
         let cpu_us = total_cpu_us(&arguments.pids)? - cpu_before_us;
-        let rss_mib = arguments.pids.iter().map(|pid| process::rss_mb(*pid));
-        let rss_mib = rss_mib.collect::<Result<Vec<f64>, BoxError>>()?;
+        let rss_mib = arguments
+            .pids
+            .iter()
+            .map(|pid| process::rss_mb(*pid))
+            .collect::<Result<Vec<f64>, BoxError>>()?;
 
         latencies.sort_unstable();
         let latency_at =

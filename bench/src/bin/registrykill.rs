@@ -84,8 +84,10 @@ fn start_client(
 }
 
 fn start_provider(registry: &RegistryClient) -> Result<Server, BoxError> {
-    let server = Server::builder("127.0.0.1:0").publish(KilledServer::new(PingService));
-    let server = server.register(registry, Announcement::default()).start();
+    let server = Server::builder("127.0.0.1:0")
+        .publish(KilledServer::new(PingService))
+        .register(registry, Announcement::default())
+        .start();
     Ok(server?)
 }
 
@@ -102,8 +104,8 @@ async fn wait_for_instance_count(
         fewest = fewest.min(providers.len());
         providers.len() == count
     });
-    let result = timeout(WAIT_TIMEOUT, wait).await;
-    let result = result
+    let result = timeout(WAIT_TIMEOUT, wait)
+        .await
         .map_err(|_| format!("the list did not reach {count} instances within {WAIT_TIMEOUT:?}"))?;
     drop(result?);
     Ok((Instant::now(), fewest))
@@ -143,8 +145,9 @@ async fn measure_failover(arguments: &Arguments) -> Result<String, BoxError> {
 
     // Publish a new instance on a surviving node. A subscriber has recovered when it receives that
     // instance.
-    let survivor = (0..arguments.instances).find(|number| !victim_clients.contains(number));
-    let survivor = survivor.ok_or("all publishers were connected to the killed node")?;
+    let survivor = (0..arguments.instances)
+        .find(|number| !victim_clients.contains(number))
+        .ok_or("all publishers were connected to the killed node")?;
     let _new_provider = start_provider(&publishers[survivor])?;
 
     let mut recovery_times = Vec::new();

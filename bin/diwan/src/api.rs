@@ -169,8 +169,7 @@ impl Node {
 }
 
 fn truncation_note(response: &Value) -> Option<String> {
-    let total = response["total"].as_u64();
-    let total = total.map_or(String::new(), |total| {
+    let total = response["total"].as_u64().map_or(String::new(), |total| {
         format!(" ({total} entries in total)")
     });
     (response["more"] == true).then(|| {

@@ -97,8 +97,8 @@ impl Production {
 
 #[test]
 fn a_paused_copy_and_its_new_member_call_no_other_system_until_they_are_resumed() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let production = Production::start();
     let source = root.join("source");
 
@@ -106,8 +106,9 @@ fn a_paused_copy_and_its_new_member_call_no_other_system_until_they_are_resumed(
     let original = production
         .node()
         .env("DIWAN__BACKUP__DESTINATION", source.display());
-    let original = original.env("DIWAN__BACKUP__UPLOAD_INTERVAL_SECONDS", 1);
-    let original = original.start_on_host(&root.join("original"), &free_host());
+    let original = original
+        .env("DIWAN__BACKUP__UPLOAD_INTERVAL_SECONDS", 1)
+        .start_on_host(&root.join("original"), &free_host());
     original.wait_for_roles();
     wait_for_backup(&original, 1);
 
@@ -175,8 +176,8 @@ fn a_paused_copy_and_its_new_member_call_no_other_system_until_they_are_resumed(
 
 #[test]
 fn a_fenced_node_saves_the_entries_that_only_it_has() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let member = || {
         let builder = node_builder().args(disable_roles_except(&["config", "mq"]));
         builder.env("DIWAN__WAL__SEGMENT_BYTES", 16 << 20)

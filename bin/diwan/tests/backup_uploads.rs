@@ -173,8 +173,8 @@ fn uploads_follow_each_other_at_the_configured_interval() {
 
 #[test]
 fn a_moment_is_restored_from_the_encrypted_uploads_of_two_leaders() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let destination = root.join("backups");
     let key = root.join("key");
     create_key(&key);
@@ -271,8 +271,8 @@ fn a_moment_is_restored_from_the_encrypted_uploads_of_two_leaders() {
 
 #[test]
 fn a_dead_destination_holds_the_log_for_a_limited_time_and_a_gap_causes_a_backup() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let clock = ShiftableClock::new(root);
     let destination = root.join("backups");
     let builder = uploading_node("config", destination.display()).program(clock.program());
@@ -335,8 +335,8 @@ fn a_dead_destination_holds_the_log_for_a_limited_time_and_a_gap_causes_a_backup
 fn backups_in_a_bucket_share_their_segments_and_uploads_replay_a_seal() {
     const MESSAGES: u8 = 36;
 
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let clock = ShiftableClock::new(root);
     let store = S3Server::start();
     let destination = store.url("backups");
@@ -411,8 +411,8 @@ fn backups_in_a_bucket_share_their_segments_and_uploads_replay_a_seal() {
 
 #[test]
 fn the_queue_keeps_the_entries_of_tiered_segments_until_they_are_uploaded() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let store = S3Server::start();
     let destination = root.join("backups");
     let tiered_node = |destination: &str| {
@@ -451,8 +451,8 @@ fn the_queue_keeps_the_entries_of_tiered_segments_until_they_are_uploaded() {
 
 #[test]
 fn a_new_key_encrypts_new_copies_and_the_old_key_still_opens_older_backups() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let clock = ShiftableClock::new(root);
     let destination = root.join("backups");
     let [old_key, new_key, both_keys] = ["old", "new", "both"].map(|name| root.join(name));
@@ -533,8 +533,8 @@ fn a_new_key_encrypts_new_copies_and_the_old_key_still_opens_older_backups() {
 
 #[test]
 fn a_new_destination_gets_a_backup_that_its_uploads_continue() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let host = free_host();
     let start = |destination: &str| {
         let builder = uploading_node("config", root.join(destination).display());

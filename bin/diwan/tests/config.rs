@@ -269,8 +269,9 @@ fn wait_for_server_lists(servers: &[ConfigNode]) {
         let is_complete = || {
             let nacos = server.nacos_request("GET /nacos/serverlist", "", "").1;
             let host = format!("Host: {}\r\n", server.apollo);
-            let apollo = raw_http_request(&server.apollo, "GET /services/config", &host, "");
-            let apollo = apollo.unwrap().1;
+            let apollo = raw_http_request(&server.apollo, "GET /services/config", &host, "")
+                .unwrap()
+                .1;
             let is_listed =
                 |peer: &ConfigNode| nacos.contains(&peer.nacos) && apollo.contains(&peer.apollo);
             let loads = server

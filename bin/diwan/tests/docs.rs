@@ -93,18 +93,37 @@ fn prose_lines_have_at_most_120_columns() {
 
 #[test]
 fn all_guides_have_the_same_sections() {
-    let guides = "config registry mq job tx saga guard trace mesh db sharding rpc boot raft";
+    let guides =
+        "config registry mq job tx saga guard trace mesh db sharding rpc boot raft metrics";
     for guide in guides.split(' ') {
         let page = repository_root().join(format!("docs/guides/{guide}.md"));
         let text = read_prose_or_code(&page, false);
         let sections = text.lines().filter_map(|line| line.strip_prefix("## "));
-        let sections =
-            Vec::from_iter(sections.map(|heading| heading.split(" from ").next().unwrap()));
         assert_eq!(
-            sections.join(", "),
-            "What it replaces, Quick start, Everyday tasks, Guarantees, Differences, Settings, Limits",
+            Vec::from_iter(sections).join(", "),
+            "Quick start, Everyday tasks, Guarantees, Further reading",
             "{guide}"
         );
+    }
+}
+
+/// Exact limits, formats and differences belong in `docs/reference`.
+#[test]
+fn guides_are_short() {
+    for directory in ["getting-started", "guides", "operations"] {
+        for page in files_with_extension(&repository_root().join("docs").join(directory), "md") {
+            let words = fs::read_to_string(&page)
+                .unwrap()
+                .split_whitespace()
+                .count();
+            // Readers look up one alert in this page.
+            let is_lookup_page = page.ends_with("troubleshooting.md");
+            assert!(
+                words <= 1_600 || is_lookup_page,
+                "{}: {words} words",
+                page.display()
+            );
+        }
     }
 }
 

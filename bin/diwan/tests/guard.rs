@@ -208,8 +208,8 @@ fn a_change_of_the_wall_clock_does_not_renew_the_window_of_a_cluster_rule() {
 fn rules_can_be_listed_and_validated_and_keep_their_history() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
-    let file = root.path().join("rules.json");
-    let file = file.to_str().unwrap();
+    let file_path = root.path().join("rules.json");
+    let file = file_path.to_str().unwrap();
 
     // Store two versions. The older one becomes the history.
     for count in [5, 6] {
@@ -484,8 +484,8 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let server = TokenServer::start(root.path());
     let cli = |arguments: &[&str]| server.cli(arguments);
 
-    let rules = root.path().join("rules.json");
-    let rules = rules.to_str().unwrap();
+    let rules_path = root.path().join("rules.json");
+    let rules = rules_path.to_str().unwrap();
     fs::write(rules, r#"{"flow": [{"resource": "pay", "count": 0}]}"#).unwrap();
     assert_eq!(cli(&["guard", "rules", "put", "shop", rules]).0, 0);
 

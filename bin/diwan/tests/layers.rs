@@ -98,8 +98,13 @@ fn libraries_are_named_after_their_layer_and_directory() {
 
     for package in metadata["packages"].as_array().unwrap() {
         let manifest = Path::new(package["manifest_path"].as_str().unwrap());
-        let directory = manifest.parent().unwrap().strip_prefix(root).unwrap();
-        let directory = directory.to_str().unwrap();
+        let directory = manifest
+            .parent()
+            .unwrap()
+            .strip_prefix(root)
+            .unwrap()
+            .to_str()
+            .unwrap();
 
         if LIBRARY_LAYERS.contains(&layer_of(directory)) && directory != "app/diwan" {
             let expected = format!("diwan-{}", directory.replace('/', "-"));

@@ -118,8 +118,8 @@ fn start_instance(
 
 #[test]
 fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let mut node = start_on_host(root, &free_host(), &[]);
     node.wait_for_roles();
     let address = format!("{}:2045", node.host);
@@ -213,8 +213,8 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
 
 #[test]
 fn a_proxy_needs_its_grants_and_follows_a_gray_release() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let node = node_builder()
         .env("DIWAN__CONFIG__LOGIN", true)
         .start_on_host(&root.join("node"), &free_host());
@@ -283,8 +283,8 @@ fn a_proxy_needs_its_grants_and_follows_a_gray_release() {
 
 #[test]
 fn only_a_proxy_with_the_same_state_takes_over() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let node = start_on_host(root, &free_host(), &[]);
     node.wait_for_roles();
 
@@ -311,8 +311,8 @@ fn only_a_proxy_with_the_same_state_takes_over() {
 
 #[test]
 fn dubbo_providers_are_found_at_both_levels_and_tagged_ones_are_left_out() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let node = start_on_host(root, &free_host(), &[]);
     node.wait_for_roles();
 

@@ -40,14 +40,16 @@ fn remoting_assignment(client: &mut Client, strategy: &str) -> String {
     let Some(assignments) = body["messageQueueAssignments"].as_array() else {
         return "unchanged".to_owned();
     };
-    let queues = assignments.iter().map(|entry| &entry["messageQueue"]);
-    let queues = queues.map(|entry| {
-        format!(
-            "{}/{}",
-            entry["brokerName"].as_str().unwrap(),
-            entry["queueId"]
-        )
-    });
+    let queues = assignments
+        .iter()
+        .map(|entry| &entry["messageQueue"])
+        .map(|entry| {
+            format!(
+                "{}/{}",
+                entry["brokerName"].as_str().unwrap(),
+                entry["queueId"]
+            )
+        });
     queues.collect::<Vec<_>>().join(" ")
 }
 

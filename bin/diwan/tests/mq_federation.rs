@@ -88,8 +88,11 @@ impl BrokerGroup {
     /// Returns each broker of a route as `NAME:QUEUES:PERM`.
     pub fn describe_route(&self, topic: &str) -> String {
         let (_, body) = self.send_request(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);
-        let queues = Route::read(&body).unwrap_or_default().queues.into_iter();
-        let queues = queues.map(|(name, _, write, perm)| format!("{name}:{write}:{perm}"));
+        let queues = Route::read(&body)
+            .unwrap_or_default()
+            .queues
+            .into_iter()
+            .map(|(name, _, write, perm)| format!("{name}:{write}:{perm}"));
         queues.collect::<Vec<_>>().join(" ")
     }
 
@@ -179,8 +182,9 @@ async fn two_clusters_share_the_queues_of_a_topic() {
         async { Ok(()) }
     };
     let options = MqOptions::new([&b.names]);
-    let consumer = Consumer::start("billing", options, [("orders", "*")], handler);
-    let consumer = consumer.await.unwrap();
+    let consumer = Consumer::start("billing", options, [("orders", "*")], handler)
+        .await
+        .unwrap();
 
     let mut received = std::collections::BTreeSet::new();
     while received.len() < 8 {

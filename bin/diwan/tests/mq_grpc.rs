@@ -83,8 +83,13 @@ pub async fn call_streaming(client: &mut Client, method: &str, body: Vec<u8>) ->
     client.ready().await.unwrap();
     let response = client.send_request(request.unwrap());
     let response = timeout(wait_timeout(), response).await;
-    let body = response.unwrap().unwrap().into_body().collect().await;
-    let body = body.unwrap();
+    let body = response
+        .unwrap()
+        .unwrap()
+        .into_body()
+        .collect()
+        .await
+        .unwrap();
 
     let trailers = body.trailers().unwrap();
     let status = trailers["grpc-status"].to_str().unwrap().parse().unwrap();
@@ -409,8 +414,8 @@ fn a_signature_with_an_old_date_is_rejected_and_counted() {
         // A client in `client_time_zone` may send its local time, which is 8 hours ahead. A date
         // that is an hour old has expired.
         for (hours, code) in [(0, Code::Ok), (8, Code::Ok), (-1, Code::Unauthorized)] {
-            let date = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours);
-            let date = date.strftime("%Y%m%dT%H%M%SZ").to_string();
+            let time = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours);
+            let date = time.strftime("%Y%m%dT%H%M%SZ").to_string();
             let tag = hmac::sign(&key, date.as_bytes());
             let hex: String = tag
                 .as_ref()

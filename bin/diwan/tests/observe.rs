@@ -121,12 +121,16 @@ fn failed_call_is_sampled_with_its_whole_trace() {
     Tracer::global().connect(options.clone()).unwrap();
     assert!(Tracer::global().connect(options).is_err());
 
-    let bank = Server::builder("127.0.0.1:0").publish(BankServer::new(Vault));
-    let bank = bank.start().unwrap();
+    let bank = Server::builder("127.0.0.1:0")
+        .publish(BankServer::new(Vault))
+        .start()
+        .unwrap();
     let client = |addr| format!("bolt://{addr}");
     let seller = BankClient::direct(&client(bank.local_addr()), ConsumerOptions::default());
-    let shop = Server::builder("127.0.0.1:0").publish(ShopServer::new(Seller(seller.unwrap())));
-    let shop = shop.start().unwrap();
+    let shop = Server::builder("127.0.0.1:0")
+        .publish(ShopServer::new(Seller(seller.unwrap())))
+        .start()
+        .unwrap();
     let shop = ShopClient::direct(&client(shop.local_addr()), ConsumerOptions::default()).unwrap();
 
     for amount in 1..=50 {

@@ -143,8 +143,8 @@ fn certificates_are_read_again_when_their_files_change() {
     };
 
     // `cert dev` prints a `[tls]` table for each host. The second node waits to be added.
-    let tables = generate_certificates();
-    let tables = tables.split("[tls]").skip(1);
+    let output = generate_certificates();
+    let tables = output.split("[tls]").skip(1);
     let nodes: Vec<Node> = hosts
         .iter()
         .zip(tables)

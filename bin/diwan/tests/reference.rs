@@ -259,9 +259,9 @@ fn the_metrics_reference_is_current() {
     }
 
     let introduction = "A node serves these metrics at `/metrics`, on its admin port and on \
-                        `probe.listen`. Some appear only\nwhen their feature is in use. The guides \
+                        `probe.listen`. Some appear only\nwhen their feature is in use. Other pages \
                         list the metrics of the [network proxy](../guides/mesh.md#monitor-the-proxy),\nthe \
-                        [database proxy](../guides/db.md#monitor-the-proxy) and \
-                        [Rust applications](../guides/trace.md#record-metrics).";
+                        [database proxy](db.md#metrics-and-readiness) and \
+                        [Rust applications](trace.md#automatic-metrics).";
     assert_page_is_current("metrics.md", "Metrics", introduction, &body);
 }

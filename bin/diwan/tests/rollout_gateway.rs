@@ -101,8 +101,8 @@ fn settles_on(address: &str, headers: &str, expected: &str) {
 
 #[test]
 fn only_marked_requests_reach_a_lane_and_they_fall_back_to_the_base() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let mut node = start_on_host(root, &free_host(), &[]);
     node.wait_for_roles();
 
@@ -215,8 +215,8 @@ impl Shop for Version {
 
 #[test]
 fn a_transcoded_request_has_its_mark_as_a_dubbo_attachment() {
-    let root = tempfile::tempdir().unwrap();
-    let root = root.path();
+    let temporary = tempfile::tempdir().unwrap();
+    let root = temporary.path();
     let node = start_on_host(root, &free_host(), &[]);
     node.wait_for_roles();
 
@@ -234,8 +234,9 @@ fn a_transcoded_request_has_its_mark_as_a_dubbo_attachment() {
             ..Announcement::default()
         };
 
-        let builder = Server::builder("127.0.0.1:0").workers(1);
-        let builder = builder.publish(ShopServer::new(Version(version)));
+        let builder = Server::builder("127.0.0.1:0")
+            .workers(1)
+            .publish(ShopServer::new(Version(version)));
         builder
             .register_dubbo(&registry, announcement)
             .start()

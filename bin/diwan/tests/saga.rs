@@ -776,8 +776,11 @@ fn definition_with_comments_is_accepted_and_runs() {
     let saga_node = start_saga_node(root.path());
     let recorder = RecordingParticipant::default();
     let server = start_participant(&recorder);
-    let machine = saga_definition("order", &server.local_addr().to_string());
-    let machine = machine.replacen("{\"Name\":", "{ // who\n Name:", 1);
+    let machine = saga_definition("order", &server.local_addr().to_string()).replacen(
+        "{\"Name\":",
+        "{ // who\n Name:",
+        1,
+    );
     let (code, response) = saga_node
         .send_request("POST /saga/v1/machines", &machine)
         .unwrap();
@@ -827,8 +830,8 @@ fn types_are_extracted_from_an_application_jar() {
     assert_eq!(types(&[jar, "--package", "com.other."]).0, 1);
 
     let root = tempfile::tempdir().unwrap();
-    let broken = root.path().join("broken.jar");
-    let broken = broken.to_str().unwrap();
+    let broken_path = root.path().join("broken.jar");
+    let broken = broken_path.to_str().unwrap();
     let intact = fs::read(jar).unwrap();
     assert_eq!(types(&[broken]).0, 2);
     let mut rejected = 0;
@@ -857,8 +860,9 @@ fn startup_error_with_logs(root: &Path, logs: usize) -> String {
     let text = format!("[saga]\nlisten = \"{}\"\nlogs = {logs}\n", free_address());
     fs::write(&config, text).unwrap();
 
-    let data = fs::read_dir(root).unwrap().flatten();
-    let data = data
+    let data = fs::read_dir(root)
+        .unwrap()
+        .flatten()
         .map(|entry| entry.path())
         .find(|entry| entry.join("node").exists())
         .unwrap();

@@ -337,8 +337,10 @@ fn nodes_with_a_token_and_tls_reject_unauthenticated_clients() {
     let issuer = Issuer::new(params, key);
 
     let key = KeyPair::generate().unwrap();
-    let certificate = CertificateParams::new(vec!["127.0.0.1".into()]).unwrap();
-    let certificate = certificate.signed_by(&key, &issuer).unwrap();
+    let certificate = CertificateParams::new(vec!["127.0.0.1".into()])
+        .unwrap()
+        .signed_by(&key, &issuer)
+        .unwrap();
     let certificate = write("node.pem", certificate.pem());
     let key = write("node.key", key.serialize_pem());
 

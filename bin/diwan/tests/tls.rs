@@ -155,8 +155,8 @@ impl TlsNode {
     fn start(text: &str) -> Self {
         let root = tempfile::tempdir().unwrap();
         let host = free_host();
-        let config = write_settings(root.path(), &host, &text.replace("HOST", &host));
-        let config = config.to_str().unwrap();
+        let config_path = write_settings(root.path(), &host, &text.replace("HOST", &host));
+        let config = config_path.to_str().unwrap();
         let probe = format!("{host}:8791");
         let server = start_on_host(root.path(), &host, &["--config", config, "--probe", &probe]);
         server.wait_for_json("/security/v1/ports", |report| {

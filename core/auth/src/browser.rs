@@ -140,8 +140,11 @@ mod tests {
             ),
             ("", ("accept", "*/*"), Some(Host), Some(Host)),
         ] {
-            let request = Request::get("/").header("host", host).header(name, value);
-            let request = request.body(()).unwrap();
+            let request = Request::get("/")
+                .header("host", host)
+                .header(name, value)
+                .body(())
+                .unwrap();
 
             for (serves_pages, expected) in [(true, with_pages), (false, without_pages)] {
                 let policy = BrowserPolicy {

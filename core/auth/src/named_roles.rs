@@ -116,8 +116,9 @@ pub fn matches_wildcard(name: &str, pattern: &str) -> bool {
         return name == pattern;
     };
     let (middle, suffix) = pattern.rsplit_once('*').unwrap_or(("", pattern));
-    let rest = name.strip_prefix(prefix);
-    let rest = rest.and_then(|rest| rest.strip_suffix(suffix));
+    let rest = name
+        .strip_prefix(prefix)
+        .and_then(|rest| rest.strip_suffix(suffix));
     let found = rest.and_then(|rest| {
         let mut parts = middle.split('*');
         parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))

@@ -311,8 +311,10 @@ impl Users {
     /// Returns a user with the permissions of the user's named roles.
     pub(crate) fn user_with_permissions(&self, name: &str) -> Option<User> {
         let mut user = self.users.get(name)?.clone();
-        let roles = self.named_roles.values();
-        let roles = roles.filter(|role| role.members.contains(name));
+        let roles = self
+            .named_roles
+            .values()
+            .filter(|role| role.members.contains(name));
         let permissions = roles.flat_map(|role| &role.permissions);
         user.permissions = permissions.cloned().collect();
         Some(user)

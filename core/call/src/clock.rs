@@ -177,8 +177,11 @@ impl CounterSpeed {
         }
 
         let current_speed = (elapsed_ns as f64 * 2_f64.powi(32) / ticks as f64) as u64;
-        let first_speed = self.0.compare_exchange(0, current_speed, Relaxed, Relaxed);
-        let first_speed = first_speed.err().unwrap_or(current_speed);
+        let first_speed = self
+            .0
+            .compare_exchange(0, current_speed, Relaxed, Relaxed)
+            .err()
+            .unwrap_or(current_speed);
         let is_stable =
             current_speed > 0 && current_speed.abs_diff(first_speed) < first_speed / 256;
 

@@ -235,8 +235,11 @@ impl JsonParser<'_> {
     }
 
     fn parse_utf16_unit(&mut self) -> Result<u16, SyntaxError> {
-        let digits = self.text.as_bytes().get(self.offset..self.offset + 4);
-        let digits = digits.filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+        let digits = self
+            .text
+            .as_bytes()
+            .get(self.offset..self.offset + 4)
+            .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
         let unit = digits.and_then(|digits| {
             let digits = std::str::from_utf8(digits).ok()?;
             u16::from_str_radix(digits, 16).ok()

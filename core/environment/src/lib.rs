@@ -68,8 +68,9 @@ impl Variable {
     /// Returns the value with the type of `default`. A setting without a default is a string.
     /// Strings need no quotes, and lists of strings need no brackets.
     pub fn value_with_type_of(&self, default: Option<&Value>) -> Value {
-        let line = toml::from_str::<Table>(&format!("value = {}", self.text));
-        let line = line.ok().filter(|table| table.len() == 1);
+        let line = toml::from_str::<Table>(&format!("value = {}", self.text))
+            .ok()
+            .filter(|table| table.len() == 1);
         match (line.and_then(|mut table| table.remove("value")), default) {
             (Some(literal @ Value::Array(_)), Some(Value::Array(_)))
             | (Some(literal @ Value::String(_)), None | Some(Value::String(_))) => literal,

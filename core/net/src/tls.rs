@@ -421,8 +421,10 @@ impl ClientTls {
     ) -> Result<Self, TlsError> {
         let provider = Arc::new(curves.provider());
         let trust = || {
-            let ca = pem.ca.as_deref();
-            let ca = ca.ok_or_else(|| config_error("servers cannot be verified without a CA"))?;
+            let ca = pem
+                .ca
+                .as_deref()
+                .ok_or_else(|| config_error("servers cannot be verified without a CA"))?;
             let roots = Arc::new(parse_root_store(ca)?);
             let chains = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
             Ok(Trust {

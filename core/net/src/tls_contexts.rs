@@ -156,8 +156,9 @@ impl TlsContexts {
             })
         };
 
-        let context = self.named(hello.server_name().unwrap_or_default());
-        let context = context.or_else(|| self.0.iter().find(has_protocol));
+        let context = self
+            .named(hello.server_name().unwrap_or_default())
+            .or_else(|| self.0.iter().find(has_protocol));
         context.unwrap_or(&self.0[0]).config.clone()
     }
 }

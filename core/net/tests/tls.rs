@@ -213,8 +213,9 @@ async fn a_session_is_not_resumed_where_a_client_certificate_could_have_expired(
         let server = ServerTls::from_files(&chain, &key, client_ca).unwrap();
         let client = ClientTls::from_files(&ca, "localhost", Some((&chain, &key))).unwrap();
         let exchange = async || {
-            let outgoing = tokio::net::TcpStream::connect(listener.local_addr().unwrap());
-            let outgoing = outgoing.await.unwrap();
+            let outgoing = tokio::net::TcpStream::connect(listener.local_addr().unwrap())
+                .await
+                .unwrap();
             let incoming = listener.accept().await.unwrap().0;
             let (accepted, connected) =
                 tokio::join!(server.accept(incoming), client.connect(outgoing));

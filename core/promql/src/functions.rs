@@ -55,8 +55,9 @@ fn elementwise_function(name: &str) -> Option<fn(f64) -> f64> {
 
 /// Returns a part of a Unix time in UTC, or NaN if the year is beyond 9999.
 fn date_part(seconds: f64, part: fn(DateTime) -> i16) -> f64 {
-    let time = jiff::Timestamp::from_second(seconds as i64).ok();
-    let time = time.filter(|_| !seconds.is_nan());
+    let time = jiff::Timestamp::from_second(seconds as i64)
+        .ok()
+        .filter(|_| !seconds.is_nan());
     time.map_or(f64::NAN, |time| part(Offset::UTC.to_datetime(time)).into())
 }
 

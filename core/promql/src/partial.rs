@@ -94,8 +94,10 @@ fn analyse_selector(
     recorded: RecordedMetrics<'_>,
 ) -> GapSensitivity {
     let name_matchers = selector.matchers.find_matchers(METRIC_NAME);
-    let name = selector.name.as_ref();
-    let name = name.or(name_matchers.first().map(|matcher| &matcher.value));
+    let name = selector
+        .name
+        .as_ref()
+        .or(name_matchers.first().map(|matcher| &matcher.value));
 
     let mut sensitivity = name.and_then(|name| recorded(name)).unwrap_or_default();
     sensitivity.extend(range.unwrap_or_default(), selector.offset.as_ref());

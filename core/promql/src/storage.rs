@@ -104,8 +104,10 @@ impl Matcher {
 
     /// Returns the matchers of a selector, including that of its metric name.
     pub(crate) fn from_selector(selector: &VectorSelector) -> Result<Vec<Self>, QueryError> {
-        let name = selector.name.iter();
-        let name = name.map(|name| Self::new(METRIC_NAME, Operator::Equal, name));
+        let name = selector
+            .name
+            .iter()
+            .map(|name| Self::new(METRIC_NAME, Operator::Equal, name));
         let label_matchers = selector.matchers.matchers.iter().map(|matcher| {
             let operator = match matcher.op {
                 MatchOp::Equal => Operator::Equal,

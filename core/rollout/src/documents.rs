@@ -83,8 +83,10 @@ impl Rules {
             return None;
         }
 
-        let active = self.lanes.iter();
-        let active = active.filter(|record| record.state == LaneState::Active);
+        let active = self
+            .lanes
+            .iter()
+            .filter(|record| record.state == LaneState::Active);
         let active = Vec::from_iter(active.map(|record| &record.lane));
         match data_id.strip_suffix(DUBBO_RULE_SUFFIX) {
             Some(key) => Some(dubbo_rule(key, &active)),

@@ -127,9 +127,12 @@ impl HostNames {
 
 /// Returns the connection's own port and those in its label `diwan.ports`.
 pub(crate) fn claimed_ports(connection: &InstanceConnection) -> impl Iterator<Item = u16> {
-    let listed = connection.labels.get(PORTS_LABEL).into_iter();
-    let listed = listed.flat_map(|ports| ports.split(','));
-    let listed = listed.filter_map(|port| port.trim().parse().ok());
+    let listed = connection
+        .labels
+        .get(PORTS_LABEL)
+        .into_iter()
+        .flat_map(|ports| ports.split(','))
+        .filter_map(|port| port.trim().parse().ok());
     listed.chain(connection.port)
 }
 
@@ -197,8 +200,10 @@ fn find_second_process(
 }
 
 fn process_facts(connection: &InstanceConnection) -> impl Iterator<Item = (&str, &str)> {
-    let hint = connection.process_hint.iter();
-    let hint = hint.map(|hint| (&*hint.fact, &*hint.value));
+    let hint = connection
+        .process_hint
+        .iter()
+        .map(|hint| (&*hint.fact, &*hint.value));
 
     // A process may reach the node on its own host over loopback, and the other nodes directly.
     let is_remote = |peer: &&str| peer.parse().is_ok_and(|peer: IpAddr| !peer.is_loopback());

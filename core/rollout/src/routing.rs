@@ -95,8 +95,10 @@ impl Routing {
             routing.lanes.push((name, member_selectors(&record.lane)));
         }
         for (zone, texts) in &rules.zone_affinity.networks {
-            let networks = texts.iter().filter_map(|text| parse_network(text));
-            let networks = networks.map(|network| (network, zone.as_str().into()));
+            let networks = texts
+                .iter()
+                .filter_map(|text| parse_network(text))
+                .map(|network| (network, zone.as_str().into()));
             routing.zone_networks.extend(networks);
         }
         for drain in &rules.drains {

@@ -168,8 +168,12 @@ impl<T> Wheel<T> {
         let level = self.occupied.iter().position(|&slots| slots != 0)?;
         let slot = self.occupied[level].trailing_zeros();
         let shift = level as u32 * SLOT_BITS;
-        let above = self.now.checked_shr(shift + SLOT_BITS).unwrap_or(0);
-        let above = above.checked_shl(shift + SLOT_BITS).unwrap_or(0);
+        let above = self
+            .now
+            .checked_shr(shift + SLOT_BITS)
+            .unwrap_or(0)
+            .checked_shl(shift + SLOT_BITS)
+            .unwrap_or(0);
         let start = above | u64::from(slot) << shift;
         Some((level * SLOTS + slot as usize, start))
     }

@@ -102,8 +102,10 @@ impl JsonClient {
             request = request.header(name, value);
         }
 
-        let response = self.client.send(&self.origin, request, body.into(), LIMITS);
-        let response = response.await?;
+        let response = self
+            .client
+            .send(&self.origin, request, body.into(), LIMITS)
+            .await?;
         Ok((response.status(), response.into_body()))
     }
 }

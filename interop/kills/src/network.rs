@@ -57,8 +57,10 @@ impl Network {
 
             // The child prints a line once it has entered its namespace.
             let mut ready = [0];
-            let output = holder.stdout.as_mut();
-            let output = output.map(|output| output.read_exact(&mut ready));
+            let output = holder
+                .stdout
+                .as_mut()
+                .map(|output| output.read_exact(&mut ready));
             let id = holder.id();
             network.namespace_holders.push(holder);
             if !matches!(output, Some(Ok(()))) {

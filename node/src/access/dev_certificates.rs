@@ -97,8 +97,8 @@ fn load_or_create_authority(dir: &Path, days: u16) -> CertificateResult<Issuer<'
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
 
     if key_file.exists() {
-        let key = fs::read_to_string(&key_file);
-        let key = key.map_err(|error| CertificateError::Io(key_file.clone(), error))?;
+        let key = fs::read_to_string(&key_file)
+            .map_err(|error| CertificateError::Io(key_file.clone(), error))?;
         let key = KeyPair::from_pem(&key)
             .map_err(|error| CertificateError::Key(key_file.clone(), error))?;
         if !certificate_file.exists() {

@@ -23,12 +23,18 @@ pub(super) async fn list_access_keys(
     let users: UserList = reader.request("config", "/config/v1/users?limit=0").await?;
     let registry = reader.get::<RegistryKeyList>("/registry/v1/keys").await;
 
-    let queue = users.message_keys.into_iter();
-    let queue = queue.map(|key| (AccessKeyKind::Mq, key.name, key.may));
-    let registry = registry.into_iter().flat_map(|list| list.keys);
-    let registry = registry.map(|name| (AccessKeyKind::Registry, name, None));
-    let apollo = users.access_keys.into_iter();
-    let apollo = apollo.map(|name| (AccessKeyKind::Config, name, None));
+    let queue = users
+        .message_keys
+        .into_iter()
+        .map(|key| (AccessKeyKind::Mq, key.name, key.may));
+    let registry = registry
+        .into_iter()
+        .flat_map(|list| list.keys)
+        .map(|name| (AccessKeyKind::Registry, name, None));
+    let apollo = users
+        .access_keys
+        .into_iter()
+        .map(|name| (AccessKeyKind::Config, name, None));
 
     let matches = queue
         .chain(registry)

@@ -30,8 +30,8 @@ pub(crate) async fn authorize_request(
 
 fn required_access(method: &Method, uri: &Uri) -> Access {
     let path = uri.path();
-    let access = declared_access(method.as_str(), path);
-    let access = access.unwrap_or_else(|| undeclared_access(method, path));
+    let access =
+        declared_access(method.as_str(), path).unwrap_or_else(|| undeclared_access(method, path));
     if path != WATCH_PATHS.path {
         return access;
     }

@@ -32,9 +32,11 @@ pub(super) async fn confirm_clock_jump(
 
 pub(super) async fn repair_clock(node: NodeHandle, _: ApiRequest) -> Result<Response, ApiError> {
     let clocks = node.log_clocks().await.ok_or_else(node_stopped_error)?;
-    let peers = node.ask(|node| node.clock().peer_errors_us());
-    let peers = peers.await.ok_or_else(node_stopped_error)?;
-    let peers = peers.iter().filter_map(|(name, _)| name.parse().ok());
+    let peer_errors = node
+        .ask(|node| node.clock().peer_errors_us())
+        .await
+        .ok_or_else(node_stopped_error)?;
+    let peers = peer_errors.iter().filter_map(|(name, _)| name.parse().ok());
     let peers: Vec<PeerId> = peers.collect();
 
     let mut logs = Vec::new();

@@ -72,8 +72,9 @@ async fn run_recovery(
         let started_ms = diwan_core_clock::unix_ms();
         let admin = &reader.admin;
         let differences = admin.monitor.settings_differences();
-        let result = cluster::recover_cluster(&admin.node, &admin.monitor, mode).await;
-        let mut result = result.map_err(conflict_error)?;
+        let mut result = cluster::recover_cluster(&admin.node, &admin.monitor, mode)
+            .await
+            .map_err(conflict_error)?;
 
         if let Some(report) = &mut result.takeover {
             let warnings = differences

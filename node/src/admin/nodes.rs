@@ -44,16 +44,19 @@ impl ProcessInfo {
         effective: Effective,
         version: &'static str,
     ) -> Arc<Self> {
-        let rows = effective.rows.into_iter().flat_map(<[String; 3]>::try_from);
-        let rows = rows.map(|[key, value, source]| {
-            let (table, name) = key.rsplit_once('.').unwrap_or(("", &key));
-            Setting {
-                help: help::help_text(table, name).to_owned(),
-                value: without_credentials(value),
-                key,
-                source,
-            }
-        });
+        let rows = effective
+            .rows
+            .into_iter()
+            .flat_map(<[String; 3]>::try_from)
+            .map(|[key, value, source]| {
+                let (table, name) = key.rsplit_once('.').unwrap_or(("", &key));
+                Setting {
+                    help: help::help_text(table, name).to_owned(),
+                    value: without_credentials(value),
+                    key,
+                    source,
+                }
+            });
 
         Arc::new(Self {
             name: settings.node.to_string(),

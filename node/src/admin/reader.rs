@@ -79,8 +79,9 @@ impl RouteReader {
             return None;
         }
 
-        let result = tokio::time::timeout(ROUTE_TIMEOUT, self.request(name, path)).await;
-        let result = result.unwrap_or_else(|_| Err(ApiError::unavailable("timed out")));
+        let result = tokio::time::timeout(ROUTE_TIMEOUT, self.request(name, path))
+            .await
+            .unwrap_or_else(|_| Err(ApiError::unavailable("timed out")));
         result
             .inspect_err(|error| {
                 if error.status >= 500 {

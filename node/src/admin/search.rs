@@ -185,11 +185,13 @@ impl Search<'_> {
 
         // The list also matches the name of the definition, which has a hit of its own.
         let has_text = |name: &str| ListQuery::contains_ignoring_case(name, text);
-        let other_sagas = live_sagas.into_iter().flat_map(|list| list.sagas);
-        let other_sagas = other_sagas.filter(|saga| {
-            saga.id != text
-                && (has_text(&saga.id) || saga.business_key.as_deref().is_some_and(has_text))
-        });
+        let other_sagas = live_sagas
+            .into_iter()
+            .flat_map(|list| list.sagas)
+            .filter(|saga| {
+                saga.id != text
+                    && (has_text(&saga.id) || saga.business_key.as_deref().is_some_and(has_text))
+            });
         let sagas = saga.into_iter().chain(other_sagas);
         hits.extend(sagas.map(|saga| search_hit(SearchKind::Saga, &saga.id, &saga.id)));
 

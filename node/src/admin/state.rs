@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use diwan_core_auth::Authenticator;
-use diwan_service_role::{Cluster, ClusterView, Running};
+use diwan_service_role::{Cluster, ClusterView};
 use diwan_storage_external_runtime::{LogStatus, Logs};
 use diwan_storage_runtime::{NodeHandle, NodeMetrics};
 use diwan_wire_admin::ApiError;

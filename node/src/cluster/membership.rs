@@ -352,8 +352,10 @@ async fn check_new_standby(
         }
     };
 
-    let own_epoch = node.cluster_suffix().await;
-    let own_epoch = own_epoch.map(|suffix| Epoch::from_suffix(&suffix));
+    let own_epoch = node
+        .cluster_suffix()
+        .await
+        .map(|suffix| Epoch::from_suffix(&suffix));
     let has_entries = report.histories.values().any(|log| log.has_entries);
     if has_entries && report.epoch != own_epoch {
         return Err(GroupChangeError::OtherEpoch(new.clone()));

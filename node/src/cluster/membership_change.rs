@@ -43,8 +43,7 @@ impl MembershipChange {
             } else {
                 &query.peer
             };
-            let text = text.as_ref();
-            let text = text.ok_or_else(|| ParseChangeError::MissingPeer {
+            let text = text.as_ref().ok_or_else(|| ParseChangeError::MissingPeer {
                 operation: name.to_owned(),
                 key,
             })?;
@@ -79,8 +78,10 @@ impl MembershipChange {
             Self::AddStandby(_) => None,
             Self::Remove(peer) => is_voter(peer).then(|| Operation::RemovePeer(peer.clone())),
             Self::Replace(old, new) => (is_voter(old) || !is_voter(new)).then(|| {
-                let others = voters.iter().filter_map(|voter| voter.parse().ok());
-                let others = others.filter(|voter| voter != old && voter != new);
+                let others = voters
+                    .iter()
+                    .filter_map(|voter| voter.parse().ok())
+                    .filter(|voter| voter != old && voter != new);
                 Operation::ChangePeers(others.chain([new.clone()]).collect())
             }),
         }

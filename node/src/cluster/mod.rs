@@ -394,8 +394,11 @@ async fn send_to_leader(
 ) -> Result<LeaderResponse, RequestError> {
     let name = request.group.clone();
     let host = node.of(&name);
-    let leader = host.ask(move |node| node.status(&name)?.leader).await;
-    let leader = leader.flatten().ok_or(RequestError::NoLeader)?;
+    let leader = host
+        .ask(move |node| node.status(&name)?.leader)
+        .await
+        .flatten()
+        .ok_or(RequestError::NoLeader)?;
     let response = send_request(node, &leader, request, timeout).await;
     response.map_err(|error| RequestError::AtLeader {
         leader,

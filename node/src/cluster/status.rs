@@ -135,8 +135,10 @@ pub(crate) async fn collect_cluster_status(
             tolerated_failures(row.voters.len(), working.count()).filter(|_| !is_partial_member);
     }
 
-    let reports = monitor.reports().into_iter();
-    let reports = reports.filter(|(name, _)| members.contains_key(name));
+    let reports = monitor
+        .reports()
+        .into_iter()
+        .filter(|(name, _)| members.contains_key(name));
     let zone_map = ZoneMap(
         reports
             .map(|(name, report)| (name, report.placement))
@@ -146,8 +148,7 @@ pub(crate) async fn collect_cluster_status(
     let zones = zone_map.list_zones(&rows, is_working, leader_zone.as_deref());
     problems.extend(zone_map.describe_problem(members.len()));
 
-    let tolerated_failures = rows.iter().map(|row| row.may_fail.unwrap_or(0));
-    let tolerated_failures = tolerated_failures.min();
+    let tolerated_failures = rows.iter().map(|row| row.may_fail.unwrap_or(0)).min();
 
     let OwnState {
         cluster_id,

@@ -39,8 +39,8 @@ pub(crate) struct TlsListener {
 impl TlsListener {
     pub(crate) async fn bind(port: ConsolePort, policy: &PortPolicy) -> Result<Self, ServeError> {
         let encryption = Encryption::Required(port.tls.clone());
-        let listener = Listener::bind(port.address, policy.with_encryption(encryption));
-        let listener = listener.map_err(io_error(format!("console.listen = {}", port.address)))?;
+        let listener = Listener::bind(port.address, policy.with_encryption(encryption))
+            .map_err(io_error(format!("console.listen = {}", port.address)))?;
         let local = listener.local_addr().map_err(io_error("console.listen"))?;
 
         let (ready, connections) = mpsc::channel(READY_MAX);

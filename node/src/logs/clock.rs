@@ -74,11 +74,14 @@ fn describe_clock(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
         )
     });
 
-    let peers = node.clock().peer_errors_us().into_iter();
-    let peers = peers.map(|(node, error_us)| PeerClock {
-        node,
-        ahead_ms: error_us.map(|error_us| error_us / 1_000),
-    });
+    let peers = node
+        .clock()
+        .peer_errors_us()
+        .into_iter()
+        .map(|(node, error_us)| PeerClock {
+            node,
+            ahead_ms: error_us.map(|error_us| error_us / 1_000),
+        });
 
     ClockStatus {
         state: state.to_owned(),
@@ -155,8 +158,10 @@ pub(crate) async fn repair_at_leader(
 
     for peer in peers.iter().filter(|_| result.is_err()) {
         let request = log.to_owned().into();
-        let response = node.call(peer.clone(), REPAIR_CLASS, request, REPAIR_TIMEOUT);
-        let response = response.await.unwrap_or_default();
+        let response = node
+            .call(peer.clone(), REPAIR_CLASS, request, REPAIR_TIMEOUT)
+            .await
+            .unwrap_or_default();
         if let Ok(Ok(())) = serde_json::from_slice::<Result<(), String>>(&response) {
             return Ok(());
         }

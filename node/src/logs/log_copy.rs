@@ -76,8 +76,10 @@ pub async fn copy(
         }
         // From the comma-separated data directories of stopped nodes to an external store.
         (false, true) => {
-            let nodes = from.split(',').map(|path| Stopped::open(path.as_ref()));
-            let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+            let nodes = from
+                .split(',')
+                .map(|path| Stopped::open(path.as_ref()))
+                .collect::<Result<Vec<_>, _>>()?;
             let to = connect(to).await?;
             let standard_logs: Vec<String> = standard_log_names().map(str::to_owned).collect();
             if logs.is_empty() && nodes.iter().any(|node| node.has_others(&standard_logs)) {

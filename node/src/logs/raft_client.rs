@@ -91,8 +91,10 @@ impl RaftClient {
         for admin in &self.admins {
             let failed = RaftClientError::Admin;
             let request = Request::new(Method::GET, "/raft", &[&self.group]);
-            let reply = request.fetch(admin, self.timeout).await;
-            let reply = reply.map_err(|error| failed(error.to_string()))?;
+            let reply = request
+                .fetch(admin, self.timeout)
+                .await
+                .map_err(|error| failed(error.to_string()))?;
             let view: RaftGroup =
                 serde_json::from_value(reply.body).map_err(|error| failed(error.to_string()))?;
             for name in [view.node].iter().chain(&view.peers).chain(&view.learners) {
@@ -161,8 +163,10 @@ impl RaftClient {
         };
 
         let request = Request::new(Method::POST, "/raft", &[&self.group, name]).query(&parameters);
-        let response = request.send(admin, self.timeout).await;
-        let response = response.map_err(|error| no_response_error(&error))?;
+        let response = request
+            .send(admin, self.timeout)
+            .await
+            .map_err(|error| no_response_error(&error))?;
 
         if !response.status().is_success() {
             let RaftError { error, code, .. } = parse_rejection(response.body());

@@ -146,8 +146,9 @@ impl Operation {
             Self::ResetLearners(peers) => ("reset-learners", peers_parameter(peers)),
         };
 
-        let parameters = parameters.into_iter();
-        let parameters = parameters.map(|(key, value)| (key.to_owned(), value));
+        let parameters = parameters
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), value));
         Some((name, parameters.cold_collect()))
     }
 

@@ -41,8 +41,9 @@ pub(crate) fn apply_limits(limits: &Limits) {
         tracing::info!(%error, "cannot raise the open file limit");
     }
 
-    let files = getrlimit(Resource::Nofile).current;
-    let files = files.and_then(|files| usize::try_from(files).ok());
+    let files = getrlimit(Resource::Nofile)
+        .current
+        .and_then(|files| usize::try_from(files).ok());
     for (pool, share) in POOLS {
         pool.set_limit((files.unwrap_or(usize::MAX) / 32 * share).max(1));
     }

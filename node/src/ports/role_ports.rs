@@ -153,13 +153,15 @@ impl RolePorts {
         ports.insert(addr, port);
 
         let state = (routers, self.audit.for_listener(addr));
-        let service = Router::new().fallback(dispatch_by_prefix).with_state(state);
-        let service = service.layer(from_fn_with_state(
-            (self.console.clone(), key.into()),
-            redirect_to_console,
-        ));
-        let service = with_body_rules(service, client_body_rules);
-        let service = service.layer(map_request_with_state(rewrite, rewrite_path));
+        let service = Router::new()
+            .fallback(dispatch_by_prefix)
+            .with_state(state)
+            .layer(from_fn_with_state(
+                (self.console.clone(), key.into()),
+                redirect_to_console,
+            ));
+        let service = with_body_rules(service, client_body_rules)
+            .layer(map_request_with_state(rewrite, rewrite_path));
 
         diwan_core_cold::spawn(serve_with_pool(&CLIENT_CONNECTIONS, listener, service));
         Ok(addr)

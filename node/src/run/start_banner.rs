@@ -56,8 +56,8 @@ impl StartBanner {
     /// are left out.
     fn render(&self, closed: &BTreeSet<&'static str>, is_ready: bool) -> String {
         let Self { node, admin, .. } = self;
-        let data = std::path::absolute(&self.data);
-        let data = data.map_or_else(|_| self.data.clone(), |path| path.display().to_string());
+        let data = std::path::absolute(&self.data)
+            .map_or_else(|_| self.data.clone(), |path| path.display().to_string());
 
         let mut text = if is_ready {
             format!("Diwan {node} is ready.\n")

@@ -36,8 +36,11 @@ impl AddressSettings {
             (None, Some(name)) => Some(parse_node_name(name)?),
             (None, None) => None,
         };
-        let advertise = file.advertise.as_deref().map(parse_advertised_host);
-        let advertise = advertise.transpose()?;
+        let advertise = file
+            .advertise
+            .as_deref()
+            .map(parse_advertised_host)
+            .transpose()?;
 
         let mut host = arguments.host.or(file.host);
         if let Some(host) = host.filter(IpAddr::is_unspecified) {
@@ -182,8 +185,9 @@ fn parse_published_ports(mappings: &[String]) -> Result<BTreeMap<u16, u16>, Conf
     let mut outer_by_inner = BTreeMap::new();
     for mapping in mappings {
         let error = |reason| ConfigError(format!("published_ports: {mapping:?} {reason}"));
-        let ports = mapping.split_once(':');
-        let ports = ports.and_then(|(outer, inner)| parse_port(outer).zip(parse_port(inner)));
+        let ports = mapping
+            .split_once(':')
+            .and_then(|(outer, inner)| parse_port(outer).zip(parse_port(inner)));
         let (outer, inner) =
             ports.ok_or_else(|| error("is not OUTER:INNER, such as 19876:9876"))?;
 

@@ -109,8 +109,9 @@ impl BackupSettings {
         )?;
 
         let key_file = table.key_file.as_deref();
-        let keys = key_file.map(|path| read_keys(path, key_file_reader));
-        let keys = keys.transpose()?;
+        let keys = key_file
+            .map(|path| read_keys(path, key_file_reader))
+            .transpose()?;
 
         let destination = table.destination.as_deref().unwrap_or_default().trim();
         if destination.is_empty() {

@@ -21,8 +21,11 @@ pub(crate) fn help_text(table: &str, key: &str) -> &'static str {
 fn leaf_keys() -> impl Iterator<Item = (&'static str, Vec<&'static str>, Table)> {
     let names: BTreeSet<&str> = settings_tables().map(|(table, _)| table).collect();
     settings_tables().map(move |(table, keys)| {
-        let key_names = keys.names.iter().copied();
-        let key_names = key_names.filter(|key| !names.contains(&*dotted_key_name(table, key)));
+        let key_names = keys
+            .names
+            .iter()
+            .copied()
+            .filter(|key| !names.contains(&*dotted_key_name(table, key)));
         (table, key_names.collect(), (keys.defaults)())
     })
 }
@@ -36,8 +39,10 @@ pub fn print() -> String {
 
     for (table, keys, defaults) in leaf_keys() {
         if !table.is_empty() {
-            let title = ROLES.iter().find(|role| role.name == table);
-            let title = title.map(|role| format!("  # {}", role.title));
+            let title = ROLES
+                .iter()
+                .find(|role| role.name == table)
+                .map(|role| format!("  # {}", role.title));
             let _ = write!(text, "\n[{table}]{}\n", title.unwrap_or_default());
         }
         for key in keys {

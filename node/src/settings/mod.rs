@@ -383,8 +383,9 @@ fn parse_external_store(
     join: bool,
 ) -> Result<Option<Address>, ConfigError> {
     let url = arguments.log.as_ref().or(file.engine.url.as_ref());
-    let address = url.map(|url| url.parse()).transpose();
-    let address = address
+    let address = url
+        .map(|url| url.parse())
+        .transpose()
         .map_err(|error: AddressError| ConfigError(format!("engine.url or --log: {error}")))?;
 
     if address.is_some() && join {

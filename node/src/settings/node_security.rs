@@ -86,12 +86,14 @@ pub(crate) fn load_node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
         }
     };
 
-    let loaded = NodeTls::from_files(certificate, key, ca, tls.require_client_certificate);
-    let loaded = loaded.map(|node_tls| match tls.mode {
-        TlsMode::Offered => node_tls.accepting_plaintext().dialing_plaintext(),
-        TlsMode::Preferred => node_tls.accepting_plaintext(),
-        TlsMode::Required => node_tls,
-    });
+    let loaded =
+        NodeTls::from_files(certificate, key, ca, tls.require_client_certificate).map(|node_tls| {
+            match tls.mode {
+                TlsMode::Offered => node_tls.accepting_plaintext().dialing_plaintext(),
+                TlsMode::Preferred => node_tls.accepting_plaintext(),
+                TlsMode::Required => node_tls,
+            }
+        });
     loaded.map(Some).map_err(|error| {
         let name = match &error {
             TlsError::File { path, .. } => files

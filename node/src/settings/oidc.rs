@@ -150,8 +150,10 @@ mod tests {
             ("", "", "console.oidc.ca_file: /no/such"),
         ] {
             let text = VALID.replacen(from, to, 1);
-            let error = Settings::from_text(&Overrides::default(), &text).err();
-            let error = error.unwrap().0;
+            let error = Settings::from_text(&Overrides::default(), &text)
+                .err()
+                .unwrap()
+                .0;
             assert!(error.contains(message), "{error}");
         }
     }

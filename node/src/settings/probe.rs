@@ -27,8 +27,8 @@ pub(crate) struct ProbeAccess {
 
 impl ProbeAccess {
     pub(crate) fn from_settings(table: &Probe) -> Result<Self, ConfigError> {
-        let networks = AllowList::parse(&table.allow);
-        let networks = networks.map_err(|error| ConfigError(format!("probe.allow: {error}")))?;
+        let networks = AllowList::parse(&table.allow)
+            .map_err(|error| ConfigError(format!("probe.allow: {error}")))?;
         let token = table.metrics_token_file.as_deref().map(read_token_file);
         Ok(Self {
             networks,
@@ -50,8 +50,8 @@ impl ProbeAccess {
 
 fn read_token_file(path: &Path) -> Result<Arc<[u8]>, ConfigError> {
     let name = "probe.metrics_token_file";
-    let token = read_secret_file(name, path, TOKEN_BYTES_MAX)?;
-    let token = token.trim_ascii();
+    let content = read_secret_file(name, path, TOKEN_BYTES_MAX)?;
+    let token = content.trim_ascii();
     match token.len() {
         bytes if bytes < TOKEN_BYTES_MIN => Err(ConfigError(format!(
             "{name} = {path:?}: the token must be at least {TOKEN_BYTES_MIN} bytes long, but \

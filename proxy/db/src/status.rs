@@ -407,8 +407,9 @@ impl Proxy {
                     _ => {}
                 }
 
-                let outcome = resolve_branch(&mut backend, &branch, commits).await;
-                let outcome = outcome.map_err(|error| ResolveError::Database(error.to_string()))?;
+                let outcome = resolve_branch(&mut backend, &branch, commits)
+                    .await
+                    .map_err(|error| ResolveError::Database(error.to_string()))?;
                 if commits && outcome == BranchOutcome::Resolved {
                     logs.confirm_branch(&branch, &backend.name);
                 }

@@ -36,8 +36,10 @@ fn cursor_returns_the_rows_as_of_its_opening() {
         client.query_ok(&format!("INSERT INTO item VALUES {}", rows.join(",")));
 
         // The result exceeds the cursor's memory limit.
-        let select = client.prepare("SELECT id, REPEAT(name, 3000) FROM item ORDER BY id");
-        let select = select.unwrap().statement;
+        let select = client
+            .prepare("SELECT id, REPEAT(name, 3000) FROM item ORDER BY id")
+            .unwrap()
+            .statement;
         let all_rows = client.execute(select, &[]).unwrap().rows;
         // A plain execution opens no cursor. 1421 is `ER_STMT_HAS_NO_OPEN_CURSOR`.
         assert_eq!(client.fetch(select, 1).unwrap_err().number, 1421);
@@ -89,8 +91,10 @@ fn cursor_returns_the_rows_as_of_its_opening() {
 #[ignore = "needs MariaDB"]
 fn bulk_execution_is_atomic() {
     run_direct_and_proxied("bulk", |client| {
-        let insert = client.prepare("INSERT INTO item VALUES (?, ?)");
-        let insert = insert.unwrap().statement;
+        let insert = client
+            .prepare("INSERT INTO item VALUES (?, ?)")
+            .unwrap()
+            .statement;
 
         let run = |client: &mut TestClient, ids: &[i64]| {
             client.send_command(&bulk_payload(insert, ids.to_vec()));

@@ -170,8 +170,9 @@ impl AccessLogEntry {
         let has_digest = logs
             .iter()
             .any(|log| matches!(*log.log_format, LogFormat::Digest(_)));
-        let digest_headers = digest::HEADERS.into_iter().filter(|_| has_digest);
-        let digest_headers = digest_headers
+        let digest_headers = digest::HEADERS
+            .into_iter()
+            .filter(|_| has_digest)
             .filter_map(|name| Some((name, escape_control_chars(&request.header(name)?))));
         let variables = logs.iter().flat_map(|log| log.log_format.variables());
 

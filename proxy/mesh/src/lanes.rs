@@ -172,8 +172,9 @@ impl LaneMeter {
         let cumulative = state.buckets.iter().map(|(_, count)| *count);
 
         let mut below = 0;
-        let buckets = cumulative.chain([state.count]);
-        let buckets = buckets.map(|count| count - std::mem::replace(&mut below, count));
+        let buckets = cumulative
+            .chain([state.count])
+            .map(|count| count - std::mem::replace(&mut below, count));
         LaneTraffic {
             lane: self.lane.to_string(),
             requests: state.count,

@@ -124,8 +124,8 @@ pub(crate) fn claim_value(request: &dyn Request, name: &str) -> Option<String> {
 
 /// Returns the value of a cookie.
 pub(crate) fn cookie_value(request: &dyn Request, name: &str) -> Option<String> {
-    let cookies = request.header("cookie")?;
-    let mut cookies = cookies
+    let cookie_header = request.header("cookie")?;
+    let mut cookies = cookie_header
         .split(';')
         .filter_map(|pair| pair.trim().split_once('='));
     cookies

@@ -27,8 +27,9 @@ pub(crate) fn start_for_request(request: &impl Request) -> Option<Arc<SpanContex
     }
 
     let headers = request.headers();
-    let headers = headers.iter();
-    let headers = headers.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
+    let headers = headers
+        .iter()
+        .map(|(key, value)| (key.as_bytes(), value.as_bytes()));
     let attachment = || SpanContext::from_text(&request.header(SpanContext::DUBBO_ATTACHMENT)?);
     // Dubbo's attachments are not among the headers.
     let w3c = || {

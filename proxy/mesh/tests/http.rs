@@ -65,8 +65,9 @@ pub async fn proxy_for_http() -> Proxy {
     let mut proxy = start_proxy(&[http_echo_host().await], "", "");
 
     let file = proxy.file();
-    let text = std::fs::read_to_string(&file).unwrap();
-    let text = text.replace("\"dubbo\"", "\"Http1\"");
+    let text = std::fs::read_to_string(&file)
+        .unwrap()
+        .replace("\"dubbo\"", "\"Http1\"");
     std::fs::write(
         &file,
         text.replace(
@@ -96,11 +97,13 @@ pub async fn proxy_for_http2() -> Proxy {
     });
 
     let mut proxy = start_proxy(&[addr], "", "");
-    let text = std::fs::read_to_string(proxy.file()).unwrap();
-    let text = text.replace("\"dubbo\"", "\"Http2\"").replace(
-        r#""headers": [{"name": "service", "value": "com.x.Echo"}]"#,
-        r#""prefix": "/""#,
-    );
+    let text = std::fs::read_to_string(proxy.file())
+        .unwrap()
+        .replace("\"dubbo\"", "\"Http2\"")
+        .replace(
+            r#""headers": [{"name": "service", "value": "com.x.Echo"}]"#,
+            r#""prefix": "/""#,
+        );
     std::fs::write(proxy.file(), text).unwrap();
 
     proxy.restart().await;

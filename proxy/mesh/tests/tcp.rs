@@ -22,8 +22,7 @@ pub async fn tcp_echo_host() -> SocketAddr {
 
 pub async fn proxy_for_tcp(hosts: &[SocketAddr]) -> Proxy {
     let mut proxy = start_proxy(hosts, "", "");
-    let text = std::fs::read_to_string(proxy.file()).unwrap();
-    let text = text.replace(
+    let text = std::fs::read_to_string(proxy.file()).unwrap().replace(
         r#"{"type": "proxy", "config": {"downstream_protocol": "dubbo", "router_config_name": "r"}}"#,
         r#"{"type": "tcp_proxy", "config": {"cluster": "c"}}"#,
     );

@@ -120,16 +120,19 @@ impl Template {
     /// holds the prefix and column of each.
     pub(crate) fn is_equivalent(&self, other: &Self, uses: [(&str, &str); 2]) -> bool {
         let normalize = |template: &Self, (prefix, column): (&str, &str)| -> Vec<TemplatePart> {
-            let parts = template.parts.iter().enumerate();
-            let parts = parts.map(|(index, part)| match part {
-                TemplatePart::Text(text) if index == 0 => {
-                    TemplatePart::Text(text.strip_prefix(prefix).unwrap_or(text).to_owned())
-                }
-                TemplatePart::Expression(expression) => {
-                    TemplatePart::Expression(expression.with_renamed_variable(column, "key"))
-                }
-                part => part.clone(),
-            });
+            let parts = template
+                .parts
+                .iter()
+                .enumerate()
+                .map(|(index, part)| match part {
+                    TemplatePart::Text(text) if index == 0 => {
+                        TemplatePart::Text(text.strip_prefix(prefix).unwrap_or(text).to_owned())
+                    }
+                    TemplatePart::Expression(expression) => {
+                        TemplatePart::Expression(expression.with_renamed_variable(column, "key"))
+                    }
+                    part => part.clone(),
+                });
             parts
                 .filter(|part| *part != TemplatePart::Text(String::new()))
                 .collect()

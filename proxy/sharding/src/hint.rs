@@ -38,8 +38,8 @@ impl<'a> Hint<'a> {
         };
 
         for range in &lexed.hints {
-            let text = String::from_utf8_lossy(&lexed.sql[range.clone()]);
-            let text = text.trim_end_matches("*/");
+            let comment = String::from_utf8_lossy(&lexed.sql[range.clone()]);
+            let text = comment.trim_end_matches("*/");
             let pairs = text.split_once(':').map_or("", |(_, pairs)| pairs);
             for pair in pairs
                 .split(',')

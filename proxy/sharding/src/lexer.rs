@@ -397,8 +397,12 @@ impl Lexer<'_> {
         }
 
         // The search starts after `/*`, and the length includes both markers.
-        let end = rest.windows(2).skip(2).position(|pair| pair == b"*/");
-        let end = end.ok_or_else(|| self.unterminated_error("comment", self.position))? + 4;
+        let end = rest
+            .windows(2)
+            .skip(2)
+            .position(|pair| pair == b"*/")
+            .ok_or_else(|| self.unterminated_error("comment", self.position))?
+            + 4;
         let text = rest[2..end].trim_ascii_start();
         let has_prefix = |prefix: &[u8]| {
             text.get(..prefix.len())

@@ -48,8 +48,9 @@ fn shop_planner(column: &str, mask: &str) -> Planner {
 }
 
 fn rewritten_sql(planner: &Planner, sql: &str) -> String {
-    let protected = planner.protect(sql.as_bytes(), &[], &Context::default());
-    let protected = protected.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    let protected = planner
+        .protect(sql.as_bytes(), &[], &Context::default())
+        .unwrap_or_else(|error| panic!("{sql}: {error}"));
     let written = protected.unwrap_or_default().statement;
     written.map_or(sql.to_owned(), |written| {
         String::from_utf8(written.sql)
@@ -138,8 +139,10 @@ fn a_federated_join_copies_only_stored_values_and_sends_no_key() {
         b"SELECT a.secret FROM person a JOIN person b ON b.id = a.id + 1 WHERE b.secret = 'hello'";
     let protected = planner.protect(sql, &[], &context).unwrap().unwrap();
     let stored_sql = protected.statement.unwrap().sql;
-    let federation = planner.federate(&stored_sql, &[], &context, true);
-    let federation = federation.unwrap().unwrap();
+    let federation = planner
+        .federate(&stored_sql, &[], &context, true)
+        .unwrap()
+        .unwrap();
 
     let mut statements = vec![String::from_utf8_lossy(&federation.query.sql)];
     for fragment in &federation.fragments {

@@ -128,8 +128,11 @@ impl TestClient {
         self.grpc.ready().await.unwrap();
         let path = http::uri::PathAndQuery::from_static("/Request/request");
         let codec = ProstCodec::<Payload, Payload>::default();
-        let response = self.grpc.unary(Request::new(payload), path, codec).await?;
-        let response = response.into_inner();
+        let response = self
+            .grpc
+            .unary(Request::new(payload), path, codec)
+            .await?
+            .into_inner();
         let mut json: Value = serde_json::from_slice(response.json()).unwrap();
         json["class"] = response.metadata.unwrap().r#type.into();
         Ok(json)
@@ -166,8 +169,10 @@ impl PushStream {
     /// Returns the class and JSON body of the server's next push, or `None` after the stream has
     /// closed.
     async fn next_push(&mut self) -> Option<(String, String)> {
-        let push = timeout(LONG_TIMEOUT, self.pushes.message()).await;
-        let push = push.expect("the server says nothing").ok()??;
+        let push = timeout(LONG_TIMEOUT, self.pushes.message())
+            .await
+            .expect("the server says nothing")
+            .ok()??;
         let json = String::from_utf8(push.json().to_vec()).unwrap();
         Some((push.metadata.unwrap().r#type, json))
     }
@@ -212,8 +217,10 @@ async fn oversized_requests_are_rejected_and_the_connection_stays_usable() {
 
     let context = json!({ "dataId": "d", "group": "g" });
     let listen = json!({ "listen": true, "configListenContexts": vec![context; 100_000] });
-    let response = client.call("ConfigBatchListenRequest", &listen).await;
-    let response = response.unwrap();
+    let response = client
+        .call("ConfigBatchListenRequest", &listen)
+        .await
+        .unwrap();
     assert_eq!(response["errorCode"], 400, "{response}");
     assert_eq!(response["class"], "ConfigChangeBatchListenResponse");
     assert_eq!(server.rejection_count("too_many_keys"), 1);

@@ -36,8 +36,9 @@ fn snappy_compress(plain: &[u8]) -> Vec<u8> {
 
 /// Returns one uncompressed request with the samples of all records.
 fn join_records(records: &[Vec<u8>]) -> Vec<u8> {
-    let requests = records.iter();
-    let requests = requests.flat_map(|record| snap::raw::Decoder::new().decompress_vec(record));
+    let requests = records
+        .iter()
+        .flat_map(|record| snap::raw::Decoder::new().decompress_vec(record));
     Vec::from_iter(requests).concat()
 }
 

@@ -89,8 +89,9 @@ impl Metrics {
     /// The store or the buffer cannot be opened.
     pub async fn open(options: Options, peers: Peers) -> io::Result<Self> {
         let buffer_directory = options.store.directory.join("remote-write");
-        let forwarder = options.remote_write.clone();
-        let forwarder = forwarder
+        let forwarder = options
+            .remote_write
+            .clone()
             .map(|(target, bytes_max)| {
                 Forwarder::start(buffer_directory, bytes_max, target, &REMOTE_WRITE)
             })
@@ -99,8 +100,9 @@ impl Metrics {
         let directory = options.store.directory.clone();
         let file = tokio::task::spawn_blocking(move || read_local_copy(&directory)).await?;
         let prometheus_file = watch::Sender::new(Arc::new(file));
-        let tap = forwarder.clone();
-        let tap = tap.map(|forwarder| forwarding_tap(forwarder, prometheus_file.subscribe()));
+        let tap = forwarder
+            .clone()
+            .map(|forwarder| forwarding_tap(forwarder, prometheus_file.subscribe()));
 
         let store = options.store.clone();
         let store = tokio::task::spawn_blocking(|| Store::open(store, tap)).await??;

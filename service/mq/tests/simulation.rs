@@ -249,8 +249,8 @@ impl QueueScript {
                 };
                 let unacknowledged: Vec<_> =
                     (0..offset).filter(|offset| !is_done(*offset)).collect();
-                let dead = state.topic(&format!("%DLQ%{name}"));
-                let dead = dead
+                let dead = state
+                    .topic(&format!("%DLQ%{name}"))
                     .and_then(|topic| topic.queue(0))
                     .map_or(0, |queue| queue.next_offset());
                 if unacknowledged.len() as u64 > dead {

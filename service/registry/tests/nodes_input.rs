@@ -69,17 +69,18 @@ fn arbitrary_status() -> impl Strategy<Value = Option<NodeStatus>> {
 
 fn arbitrary_change() -> impl Strategy<Value = InstanceChange> {
     let items = prop::collection::vec(prop::option::of("[a-z]{0,4}"), 0..3);
-    let instance = (items, "c[0-2]", any::<i64>(), any::<i64>(), any::<bool>());
-    let instance = instance.prop_map(|(items, cell, version, timestamp, provisional)| Instance {
-        items: items.into_iter().map(|data| DataItem { data }).collect(),
-        cell,
-        version,
-        timestamp,
-        provisional,
-    });
+    let instance = (items, "c[0-2]", any::<i64>(), any::<i64>(), any::<bool>()).prop_map(
+        |(items, cell, version, timestamp, provisional)| Instance {
+            items: items.into_iter().map(|data| DataItem { data }).collect(),
+            cell,
+            version,
+            timestamp,
+            provisional,
+        },
+    );
 
-    let withdrawn = (any::<i64>(), any::<i64>());
-    let withdrawn = withdrawn.prop_map(|(version, timestamp)| Tombstone { version, timestamp });
+    let withdrawn = (any::<i64>(), any::<i64>())
+        .prop_map(|(version, timestamp)| Tombstone { version, timestamp });
 
     let parts = (
         arbitrary_number(),
@@ -114,13 +115,14 @@ fn arbitrary_message() -> impl Strategy<Value = NodesMessage> {
 
     let sums = prop::collection::vec(any::<u64>(), 0..260);
     let numbers = prop::collection::vec(arbitrary_number(), 0..260);
-    let digest = (arbitrary_incarnation(), arbitrary_number(), numbers, sums);
-    let digest = digest.prop_map(|(origin, age_ms, numbers, sums)| Digest {
-        origin,
-        age_ms,
-        numbers,
-        sums,
-    });
+    let digest = (arbitrary_incarnation(), arbitrary_number(), numbers, sums).prop_map(
+        |(origin, age_ms, numbers, sums)| Digest {
+            origin,
+            age_ms,
+            numbers,
+            sums,
+        },
+    );
 
     let name = "s[0-2]".prop_map(|data_id| Name {
         data_id,

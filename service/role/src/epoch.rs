@@ -34,8 +34,8 @@ impl Epoch {
     }
 
     pub fn to_suffix(&self) -> String {
-        let numbers = [self.number, self.started_ms, self.random];
-        let numbers = numbers.map(|number| format!("{SEPARATOR}{number}"));
+        let numbers = [self.number, self.started_ms, self.random]
+            .map(|number| format!("{SEPARATOR}{number}"));
         self.origin.clone() + &numbers.concat()
     }
 

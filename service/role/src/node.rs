@@ -187,8 +187,7 @@ impl Node {
         diwan_core_cold::spawn(async move {
             while !sender.is_closed() {
                 tokio::time::sleep(MEMBERS_INTERVAL).await;
-                let names = list_names(&*cluster);
-                let names = names.await;
+                let names = list_names(&*cluster).await;
                 sender.send_if_modified(|current| {
                     !names.is_empty() && std::mem::replace(current, names.clone()) != names
                 });

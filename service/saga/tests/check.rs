@@ -382,8 +382,9 @@ fn own_definitions_have_only_fundamental_errors() {
 
 /// Checks the definitions in a directory: only rules from `FUNDAMENTAL_RULES` may report an error.
 fn assert_only_fundamental_errors(directory: &Path) {
-    let files = std::fs::read_dir(directory).unwrap();
-    let files = files.map(|file| file.unwrap().path());
+    let files = std::fs::read_dir(directory)
+        .unwrap()
+        .map(|file| file.unwrap().path());
     let mut texts: Vec<(String, String)> = files
         .map(|file| {
             (

@@ -345,8 +345,11 @@ fn check_assertions(harness: &SeataHarness, row: &SeataTest, step: &Step) -> Res
         );
     }
 
-    let code = saga.exception.as_ref().and_then(|exception| exception.code);
-    let code = code.map(|code| format!("{code:?}"));
+    let code = saga
+        .exception
+        .as_ref()
+        .and_then(|exception| exception.code)
+        .map(|code| format!("{code:?}"));
     if row.timeout_ms.is_none() {
         // Seata's timeout tests accept the exception as a result.
         compare("throws", format!("{:?}", step.throws), format!("{code:?}"));

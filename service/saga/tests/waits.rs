@@ -20,8 +20,10 @@ const HOUR: u64 = 3_600_000;
 /// Returns the example of the guide.
 fn payout() -> Value {
     let guide = include_str!("../../../docs/guides/saga-waits.md");
-    let blocks = guide.split("```json").skip(1);
-    let mut blocks = blocks.map(|block| block.split("```").next().unwrap());
+    let mut blocks = guide
+        .split("```json")
+        .skip(1)
+        .map(|block| block.split("```").next().unwrap());
     let example = blocks.find(|block| block.contains(r#""Name": "payout""#));
     serde_json::from_str(example.unwrap()).unwrap()
 }

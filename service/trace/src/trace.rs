@@ -352,8 +352,7 @@ pub fn value_to_json(value: &Value) -> serde_json::Value {
         Value::Bytes(bytes) => to_hex(bytes).into(),
         Value::Array(array) => array.values.iter().map(any).collect(),
         Value::List(list) => {
-            let pairs = list.values.iter();
-            let pairs = pairs.map(|attribute| {
+            let pairs = list.values.iter().map(|attribute| {
                 (
                     attribute.key.clone(),
                     attribute

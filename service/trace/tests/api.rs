@@ -25,8 +25,9 @@ pub async fn send_request(
     path: &str,
     body: impl Into<Body>,
 ) -> Response {
-    let request = Request::builder().method(method).uri(path);
-    let request = request
+    let request = Request::builder()
+        .method(method)
+        .uri(path)
         .header("content-type", "application/json")
         .header("app", "shop")
         .body(body.into());
@@ -247,8 +248,9 @@ async fn every_api_returns_a_trace_of_100_000_spans() {
     ] {
         let response = send_request(router, "GET", &format!("{path}{trace}"), "").await;
         assert_eq!(response.status(), StatusCode::OK);
-        let body = axum::body::to_bytes(response.into_body(), 1 << 30).await;
-        let body = body.unwrap();
+        let body = axum::body::to_bytes(response.into_body(), 1 << 30)
+            .await
+            .unwrap();
         // The response is large, so count the span names instead of parsing it.
         let text = std::str::from_utf8(&body).unwrap();
         assert_eq!(text.matches("\"step\"").count(), names as usize, "{path}");

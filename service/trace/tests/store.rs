@@ -196,8 +196,12 @@ async fn corrupt_summary_does_not_make_old_spans_recent() {
     let spans = spans_of_service("shop", vec![sample_span(1, 1, 0)]);
     open_store(directory.path()).add(spans).await.unwrap();
 
-    let file = fs::read_dir(directory.path()).unwrap().next().unwrap();
-    let file = file.unwrap().path();
+    let file = fs::read_dir(directory.path())
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
     let mut bytes = fs::read(&file).unwrap();
     // Corrupt the summary, which holds the receive time.
     bytes[30] ^= 0x10;

@@ -612,8 +612,10 @@ impl File for SimFile {
         state.counts.syncs += 1;
         let fails = state.sync_failures > 0;
         let mut random = state.fork_random();
-        let file = state.files.get_mut(&self.id);
-        let file = file.ok_or(io::ErrorKind::NotFound)?;
+        let file = state
+            .files
+            .get_mut(&self.id)
+            .ok_or(io::ErrorKind::NotFound)?;
 
         if !fails {
             file.sync();

@@ -372,8 +372,8 @@ impl Simulation {
             peers.swap(index, other);
         }
 
-        let learners = peers.split_off(usize::try_from(voter_count).unwrap_or(1).min(peers.len()));
-        let learners = learners
+        let learners = peers
+            .split_off(usize::try_from(voter_count).unwrap_or(1).min(peers.len()))
             .into_iter()
             .filter(|_| self.random.permille(400))
             .collect();

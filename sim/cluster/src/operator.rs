@@ -45,8 +45,9 @@ impl Simulation {
     /// progress.
     pub(crate) fn can_tolerate_losing(&self, node: usize) -> bool {
         self.all_groups().all(|group| {
-            let leader = self.current_leader(group);
-            let leader = leader.and_then(|leader| self.nodes[leader].member(group));
+            let leader = self
+                .current_leader(group)
+                .and_then(|leader| self.nodes[leader].member(group));
             leader.is_some_and(|leader| {
                 let id = &self.nodes[node].id;
                 let configuration = leader.group.raft().configuration();

@@ -10,8 +10,11 @@ const SNAPSHOT_ENTRIES: u64 = 200;
 impl Simulation {
     pub(crate) fn maybe_snapshot(&mut self, node: usize, group: usize) {
         let host = &self.nodes[node];
-        let latest = host.store.snapshots.get(&group);
-        let latest = latest.map_or(0, |snapshot| snapshot.meta.last.index);
+        let latest = host
+            .store
+            .snapshots
+            .get(&group)
+            .map_or(0, |snapshot| snapshot.meta.last.index);
         let member = host.member(group);
         if member.is_some_and(|member| member.applied >= latest + SNAPSHOT_ENTRIES) {
             self.take_snapshot(node, group);

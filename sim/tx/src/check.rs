@@ -63,8 +63,9 @@ impl Simulation {
         let mut descriptions = Vec::new();
         if let Some(sagas) = self.sagas.leader_state() {
             let sagas = sagas.lock();
-            let unfinished = sagas.iter();
-            let unfinished = unfinished.filter(|saga| saga.is_running || saga.recovery.is_some());
+            let unfinished = sagas
+                .iter()
+                .filter(|saga| saga.is_running || saga.recovery.is_some());
             descriptions.extend(unfinished.map(|saga| {
                 format!(
                     "saga {} is {:?}/{:?}, recovered by {:?}: {}",
@@ -135,8 +136,9 @@ impl Simulation {
     fn check_saga(&self, transfer: &Transfer, machine: &str) -> Result<&'static str, BoxError> {
         let is_credited = self.is_in_effect(transfer, (Side::Credit, transfer.to));
         let payers = transfer.payers(machine).into_iter();
-        let debited = payers.filter(|payer| self.is_in_effect(transfer, *payer));
-        let debited = debited.count();
+        let debited = payers
+            .filter(|payer| self.is_in_effect(transfer, *payer))
+            .count();
         let is_fully_applied = debited == transfer.payers(machine).len() && is_credited;
         let is_not_applied = debited == 0 && !is_credited;
 

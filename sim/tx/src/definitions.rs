@@ -44,8 +44,9 @@ fn add_credit_step(machine: &mut Machine) -> State {
     let done = machine.succeed("Done");
     let forbid = with_definite_rejection(bank_task("forbid", "$.[to]", "$.[cents]"));
     let forbid = machine.task("Forbid", forbid);
-    let credit = bank_task("credit", "$.[to]", "$.[cents]").undone_by(&forbid);
-    let credit = credit.credits("$.[to]", "$.[cents]");
+    let credit = bank_task("credit", "$.[to]", "$.[cents]")
+        .undone_by(&forbid)
+        .credits("$.[to]", "$.[cents]");
     machine.task("Credit", credit.retry(&[], 2, 0.5, 2.0).next(&done))
 }
 

@@ -325,8 +325,10 @@ impl Simulation {
                 .all(|saga| !saga.is_running && saga.recovery.is_none())
         });
 
-        let transactions = self.coordinator.leader_state();
-        let transactions = transactions.is_some_and(|state| state.lock().is_empty());
+        let transactions = self
+            .coordinator
+            .leader_state()
+            .is_some_and(|state| state.lock().is_empty());
         let is_work = |event: &Event| {
             matches!(
                 event,

@@ -186,10 +186,11 @@ fn a_flipped_bit_is_harmless_or_sets_the_file_aside() {
 
 fn assert_flips_are_detected(intact: &[u8], records: &[Record]) {
     // The start of a page describes its structure, which redb trusts.
-    let offsets = (0..intact.len()).filter(|offset| intact[*offset] != 0);
-    let offsets = offsets.filter(|offset| {
-        offset % 4_096 < 3 || offset % 997 == 0 || (*offset < 320 && offset % 16 == 0)
-    });
+    let offsets = (0..intact.len())
+        .filter(|offset| intact[*offset] != 0)
+        .filter(|offset| {
+            offset % 4_096 < 3 || offset % 997 == 0 || (*offset < 320 && offset % 16 == 0)
+        });
 
     for offset in offsets {
         let directory = tempfile::tempdir().unwrap();

@@ -35,11 +35,12 @@ impl<W: Write> PartWriter<W> {
 
     pub(crate) fn write_part(&mut self, part: &Part) -> io::Result<()> {
         let (kind, content) = part.encode();
-        let length = u32::try_from(content.len()).ok();
-        let length = length.filter(|length| *length <= PART_BYTES_MAX);
-        let length = length.ok_or_else(|| {
-            io::Error::other("a command exceeds the maximum size of a backup part")
-        })?;
+        let length = u32::try_from(content.len())
+            .ok()
+            .filter(|length| *length <= PART_BYTES_MAX)
+            .ok_or_else(|| {
+                io::Error::other("a command exceeds the maximum size of a backup part")
+            })?;
 
         let mut head = [kind, 0, 0, 0, 0];
         head[1..].copy_from_slice(&length.to_be_bytes());
@@ -162,13 +163,14 @@ mod tests {
             command: command.map(Bytes::from),
         });
 
-        let record = any::<(u64, u32, u64, String, Vec<u8>)>();
-        let record = record.prop_map(|(index, number, ended_ms, id, value)| Record {
-            place: Position { index, number },
-            ended_ms,
-            id,
-            value,
-        });
+        let record = any::<(u64, u32, u64, String, Vec<u8>)>().prop_map(
+            |(index, number, ended_ms, id, value)| Record {
+                place: Position { index, number },
+                ended_ms,
+                id,
+                value,
+            },
+        );
 
         prop_oneof![
             any::<String>().prop_map(|node| Part::Head(Head {

@@ -443,8 +443,9 @@ mod tests {
             (upload("d", id(3), &marks), "from the cluster d"),
             (truncated, "truncated"),
         ] {
-            let error = roll_forward(mark(2, 3), vec![content], Until::Latest).unwrap_err();
-            let error = error.to_string();
+            let error = roll_forward(mark(2, 3), vec![content], Until::Latest)
+                .unwrap_err()
+                .to_string();
             assert!(
                 error.starts_with("upload-1: ") && error.contains(expected),
                 "{error}"

@@ -149,8 +149,9 @@ mod tests {
 
     impl FileStore for BTreeMap<String, Vec<u8>> {
         fn open(&self, name: &str) -> Result<Box<dyn Read + '_>, BackupError> {
-            let content = self.get(name);
-            let content = content.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+            let content = self
+                .get(name)
+                .ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
             Ok(Box::new(content.as_slice()))
         }
     }

@@ -101,8 +101,9 @@ impl Raft {
             .filter(|peer| !current.votes(peer))
             .cloned()
             .collect();
-        let new_learners = target.learners.iter();
-        let new_learners = new_learners
+        let new_learners = target
+            .learners
+            .iter()
             .filter(|peer| !current.contains(peer))
             .cloned()
             .collect();

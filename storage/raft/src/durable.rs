@@ -184,8 +184,9 @@ impl Raft {
 
     /// Discards the log and restarts it after a snapshot that is durable and loaded.
     pub(crate) fn reset_log(&mut self, last: LogId, configuration: Configuration) {
-        let stale = bug!(self, StaleAfterSnapshot) && self.log.configuration_index() > self.commit;
-        let stale = stale.then(|| self.configuration().clone());
+        let is_stale =
+            bug!(self, StaleAfterSnapshot) && self.log.configuration_index() > self.commit;
+        let stale = is_stale.then(|| self.configuration().clone());
 
         self.log.reset(last, configuration);
         if let Some(stale) = stale {

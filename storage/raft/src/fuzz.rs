@@ -411,8 +411,11 @@ impl SimulatedMember {
             }
 
             for read in ready.read_back {
-                let entries = self.entries.range(read.low..=read.high);
-                let entries = entries.map(|(_, entry)| entry.clone()).collect();
+                let entries = self
+                    .entries
+                    .range(read.low..=read.high)
+                    .map(|(_, entry)| entry.clone())
+                    .collect();
                 self.raft.entries_read(&read.purpose, entries);
             }
 

@@ -25,8 +25,8 @@ fn assert_bug_is_detected(bug: Bug, scenario: &str, expected_message: &str) {
         None,
         "without {bug:?}"
     );
-    let violation = first_violation(scenario, Bugs::of(bug));
-    let violation = violation.unwrap_or_else(|| panic!("{bug:?} is not noticed"));
+    let violation = first_violation(scenario, Bugs::of(bug))
+        .unwrap_or_else(|| panic!("{bug:?} is not noticed"));
     assert!(violation.contains(expected_message), "{bug:?}: {violation}");
 }
 

@@ -117,8 +117,11 @@ impl Budget {
         loop {
             let previous_share = share;
             let level = bytes_left / groups_left.max(1);
-            let smaller = self.groups.iter().map(|usage| usage.cache_bytes);
-            let smaller = smaller.filter(|bytes| (previous_share..level).contains(bytes));
+            let smaller = self
+                .groups
+                .iter()
+                .map(|usage| usage.cache_bytes)
+                .filter(|bytes| (previous_share..level).contains(bytes));
             let (count, bytes) =
                 smaller.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes));
 
@@ -130,8 +133,11 @@ impl Budget {
             groups_left -= count;
         }
 
-        let oversized = self.groups.iter().enumerate();
-        let oversized = oversized.filter(|(_, usage)| usage.cache_bytes > share);
+        let oversized = self
+            .groups
+            .iter()
+            .enumerate()
+            .filter(|(_, usage)| usage.cache_bytes > share);
         Some((share, oversized.map(|(index, _)| index).collect()))
     }
 }

@@ -48,8 +48,8 @@ pub fn fuzz_messages(data: &[u8]) {
             }
         }
 
-        let encoded = encode_request(&read.group, &read.from, &read.to, read.body.clone());
-        let encoded = encoded.expect("a decoded request must be encodable");
+        let encoded = encode_request(&read.group, &read.from, &read.to, read.body.clone())
+            .expect("a decoded request must be encodable");
         assert_eq!(decode_request(encoded), Ok(read));
     }
 }

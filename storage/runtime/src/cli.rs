@@ -374,13 +374,14 @@ fn leader_response(
     request: &jraft::GetLeaderRequest,
 ) -> Result<Message, Rejection> {
     let group_index = require_group_index(node, &request.group_id)?;
-    let leader = node.with_group(group_index, |hosted| hosted.group.raft().leader().cloned());
-    let leader = leader.ok_or_else(|| {
-        Rejection(
-            ErrorCode::Again,
-            format!("{} has no leader now", request.group_id),
-        )
-    })?;
+    let leader = node
+        .with_group(group_index, |hosted| hosted.group.raft().leader().cloned())
+        .ok_or_else(|| {
+            Rejection(
+                ErrorCode::Again,
+                format!("{} has no leader now", request.group_id),
+            )
+        })?;
 
     Ok(Message::GetLeaderResponse(jraft::GetLeaderResponse {
         leader_id: leader.to_string(),

@@ -177,8 +177,9 @@ impl TokenHandshake {
     ) -> Result<Option<Vec<u8>>, PeerError> {
         let handshake_error =
             |error: &dyn std::fmt::Display| PeerError::Response(error.to_string());
-        let dialer = self.dialer.as_mut();
-        let dialer = dialer
+        let dialer = self
+            .dialer
+            .as_mut()
             .ok_or_else(|| handshake_error(&"the system's random number generator failed"))?;
 
         let next_message = match response {

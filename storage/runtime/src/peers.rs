@@ -120,8 +120,10 @@ impl PeerConnections {
     /// Connects to `node` at `addr`.
     fn connect(&mut self, node: &PeerId, addr: SocketAddr) -> Result<&Client, PeerError> {
         let address_error = |error| PeerError::Address(node.to_string(), error);
-        let tls = self.dialing.tls_for_host(node.host());
-        let tls = tls.map_err(|error| address_error(error.to_string()))?;
+        let tls = self
+            .dialing
+            .tls_for_host(node.host())
+            .map_err(|error| address_error(error.to_string()))?;
 
         let tasks = self.tasks.clone();
         let options = ClientOptions {

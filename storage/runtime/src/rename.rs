@@ -37,8 +37,10 @@ pub fn rename<'a>(
             continue;
         };
 
-        let others = members.members().into_iter();
-        let others = others.filter(|peer| !stopped.is(peer) && peer != to);
+        let others = members
+            .members()
+            .into_iter()
+            .filter(|peer| !stopped.is(peer) && peer != to);
         let others: Vec<String> = others.map(|peer| peer.to_string()).collect();
         if !others.is_empty() {
             return Err(StartError::Directory(DirectoryError::NotAlone {

@@ -103,8 +103,10 @@ impl SnapshotState {
                 .older
                 .windows(3)
                 .map(|neighbors| neighbors[2].last.index - neighbors[0].last.index);
-            let smallest_gap = gaps.enumerate().min_by_key(|(_, gap)| *gap);
-            let smallest_gap = smallest_gap.map_or(0, |(position, _)| position);
+            let smallest_gap = gaps
+                .enumerate()
+                .min_by_key(|(_, gap)| *gap)
+                .map_or(0, |(position, _)| position);
             self.older.remove(smallest_gap + 1);
         }
 

@@ -147,8 +147,9 @@ impl Node {
         }
 
         // All other classes belong to services that have registered a handler.
-        let handler = std::str::from_utf8(class).ok();
-        let handler = handler.and_then(|class| self.services.borrow().get(class).cloned());
+        let handler = std::str::from_utf8(class)
+            .ok()
+            .and_then(|class| self.services.borrow().get(class).cloned());
         let Some(handler) = handler else {
             // The service may not have registered its handler yet.
             return responder.send_status(Status::NoProcessor);

@@ -33,8 +33,7 @@ struct RecoveredWal {
 
 impl RecoveredWal {
     fn open(path: PathBuf) -> Result<Self, StartError> {
-        let files = OsDirectory::open(path);
-        let files = files.map_err(|error| StartError::Io {
+        let files = OsDirectory::open(path).map_err(|error| StartError::Io {
             what: "cannot open the write-ahead log directory".to_owned(),
             error,
         })?;
@@ -169,8 +168,10 @@ impl Stopped {
 
     /// Returns the write-ahead log that stores a group.
     fn wal_of(&self, id: GroupId) -> &RecoveredWal {
-        let entries = self.entries.as_ref();
-        let entries = entries.filter(|entries| entries.groups.contains_key(&id));
+        let entries = self
+            .entries
+            .as_ref()
+            .filter(|entries| entries.groups.contains_key(&id));
         entries.unwrap_or(&self.logs)
     }
 
@@ -269,8 +270,10 @@ impl Stopped {
         let mut batch = Batch::new();
         let id = group_id(group);
         store::add_to_batch(&mut batch, id, write);
-        let entries = self.entries.as_mut();
-        let entries = entries.filter(|entries| entries.groups.contains_key(&id));
+        let entries = self
+            .entries
+            .as_mut()
+            .filter(|entries| entries.groups.contains_key(&id));
         entries.unwrap_or(&mut self.logs).wal.write(&mut batch)?;
         Ok(())
     }

@@ -342,8 +342,11 @@ async fn log_is_not_compacted_while_it_is_being_copied() {
     }
 
     let copying = node.clone();
-    let copy = tokio::task::spawn_blocking(move || copying.copy_log(GROUP, wait_timeout()));
-    let copy = copy.await.unwrap().unwrap().unwrap();
+    let copy = tokio::task::spawn_blocking(move || copying.copy_log(GROUP, wait_timeout()))
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
 
     for number in 20..23 {
         snapshot_and_count_entries(&node).await;

@@ -427,8 +427,11 @@ async fn corrupt_snapshot_is_discarded_and_fetched_again() {
         .iter()
         .for_each(|peer| toggle_snapshot_corruption(root.path(), peer));
     let third = start_member(&peers[2]);
-    let third_directory = root.path().join(peers[2].port().to_string());
-    let third_directory = third_directory.join("groups").join(GROUP);
+    let third_directory = root
+        .path()
+        .join(peers[2].port().to_string())
+        .join("groups")
+        .join(GROUP);
     eventually_async("a corrupt snapshot to be rejected", async || {
         let metrics = node_metrics(&third).await;
         metrics.snapshots_damaged > 0 && list_directory(&third_directory).is_empty()

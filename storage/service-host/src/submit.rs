@@ -184,8 +184,10 @@ fn take_accept_callback<S: Service>(batch: &mut Batch<S, Waiter<S>>) -> Option<O
 
 /// Passes each request its part of the entry's outcome.
 async fn distribute_outcome<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Proposal) {
-    let responses = proposal.await.map(|content| S::decode_answers(&content));
-    let mut responses = responses.map(Vec::into_iter);
+    let mut responses = proposal
+        .await
+        .map(|content| S::decode_answers(&content))
+        .map(Vec::into_iter);
     let mut commands = batch.commands.into_iter();
 
     for (waiter, count) in batch.waiters {

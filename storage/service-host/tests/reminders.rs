@@ -182,8 +182,10 @@ fn start_host(
     let propose = proposer_fn(move |entry: Bytes, _| {
         let node = node.clone();
         Box::pin(async move {
-            let committed = node.propose("reminders", entry).await;
-            let committed = committed.map_err(|error| AttemptError::Unknown(error.to_string()));
+            let committed = node
+                .propose("reminders", entry)
+                .await
+                .map_err(|error| AttemptError::Unknown(error.to_string()));
             Ok(committed?.answer)
         })
     });

@@ -168,8 +168,10 @@ impl Endpoint {
 
     /// Starts a request with the endpoint's path and headers.
     pub fn request(&self, method: Method) -> Builder {
-        let request = Builder::new().method(method).uri(&self.path);
-        let request = request.header("user-agent", concat!("Diwan/", env!("CARGO_PKG_VERSION")));
+        let request = Builder::new()
+            .method(method)
+            .uri(&self.path)
+            .header("user-agent", concat!("Diwan/", env!("CARGO_PKG_VERSION")));
         self.headers.iter().fold(request, |request, (name, value)| {
             request.header(name, value)
         })

@@ -43,8 +43,8 @@ impl Queue {
         }
         files.sort_unstable();
 
-        let saved = fs::read_to_string(directory.join(POSITION_FILE)).unwrap_or_default();
-        let saved = saved
+        let saved = fs::read_to_string(directory.join(POSITION_FILE))
+            .unwrap_or_default()
             .split_once(' ')
             .and_then(|(file, offset)| file.parse().ok().zip(offset.parse().ok()));
 

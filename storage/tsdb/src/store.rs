@@ -492,8 +492,8 @@ impl Store {
     /// Returns the `count` values of a label that have the most series in the head, and their
     /// numbers of series.
     pub fn largest_values(&self, label: &str, count: usize) -> Vec<(String, u64)> {
-        let head = self.shared.lock_storage().head.clone();
-        let head = head.read();
+        let shared_head = self.shared.lock_storage().head.clone();
+        let head = shared_head.read();
         let mut values = Vec::from_iter(head.postings.0.get(label).into_iter().flatten());
         values.sort_by_key(|(_, ids)| std::cmp::Reverse(ids.len()));
         let largest = values.into_iter().take(count);
@@ -504,8 +504,8 @@ impl Store {
 
     /// Returns the `count` labels that have the most values in the head, and their numbers of values.
     pub fn largest_labels(&self, count: usize) -> Vec<(String, u64)> {
-        let head = self.shared.lock_storage().head.clone();
-        let head = head.read();
+        let shared_head = self.shared.lock_storage().head.clone();
+        let head = shared_head.read();
         let mut labels = Vec::from_iter(&head.postings.0);
         labels.sort_by_key(|(_, values)| std::cmp::Reverse(values.len()));
         let largest = labels.into_iter().take(count);

@@ -79,8 +79,10 @@ impl<D: Directory> SegmentFiles<D> {
         let next = self.next.iter().map(|segment| u64::from(segment.bytes));
         let spares = self.spares.iter().map(|spare| u64::from(spare.bytes));
         let leaving = self.retired.iter().map(|(_, file)| u64::from(file.bytes));
-        let unfinished = self.unfinished.as_ref();
-        let unfinished = unfinished.map_or(0, |_| u64::from(self.options.segment_bytes));
+        let unfinished = self
+            .unfinished
+            .as_ref()
+            .map_or(0, |_| u64::from(self.options.segment_bytes));
         next.sum::<u64>() + spares.sum::<u64>() + leaving.sum::<u64>() + unfinished
     }
 

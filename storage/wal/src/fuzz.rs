@@ -51,8 +51,9 @@ pub fn fuzz_segments(data: &[u8]) {
         let reader = wal.reader();
         for (&id, group) in &recovery.groups {
             let range = group.compacted.index + 1..group.last.index + 1;
-            let read = reader.read(id, range.clone(), u64::MAX);
-            let read = read.expect("recovered entries must be readable");
+            let read = reader
+                .read(id, range.clone(), u64::MAX)
+                .expect("recovered entries must be readable");
             assert_eq!(read.len() as u64, range.end - range.start);
         }
     };
@@ -349,8 +350,9 @@ impl File for MemoryFile {
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let bytes = self.bytes();
-        let from = bytes.get(offset as usize..);
-        let from = from.and_then(|from| from.get(..buffer.len()));
+        let from = bytes
+            .get(offset as usize..)
+            .and_then(|from| from.get(..buffer.len()));
         buffer.copy_from_slice(from.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }

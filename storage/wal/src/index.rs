@@ -128,8 +128,9 @@ impl GroupIndex {
 
     /// Iterates over the indexes and locations of the entries from `index` on.
     pub(crate) fn locations(&self, index: u64) -> impl Iterator<Item = (u64, Location)> {
-        let skip = usize::try_from(index.saturating_sub(self.first_index)).unwrap_or(usize::MAX);
-        let skip = skip.min(self.entries.len());
+        let skip = usize::try_from(index.saturating_sub(self.first_index))
+            .unwrap_or(usize::MAX)
+            .min(self.entries.len());
         // Zip the entries first, because the index after the last one could overflow.
         let rest = self.entries.range(skip..).copied();
         rest.zip(self.first_index + skip as u64..)

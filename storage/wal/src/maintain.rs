@@ -282,12 +282,13 @@ impl<D: Directory> Wal<D> {
         for (position, live) in live_records.iter().enumerate() {
             match live.tag {
                 RecordTag::Moved => {
-                    let frame = buffer.record_bytes(&*file, &live_records[position..]);
-                    let frame = frame.map_err(|source| Error::Io {
-                        operation: "read",
-                        file: name.clone(),
-                        source,
-                    })?;
+                    let frame = buffer
+                        .record_bytes(&*file, &live_records[position..])
+                        .map_err(|source| Error::Io {
+                            operation: "read",
+                            file: name.clone(),
+                            source,
+                        })?;
 
                     let record = decode_verified_record(frame, seed, live.location.offset);
                     let Some(record) = record
@@ -404,8 +405,9 @@ impl<D: Directory> Wal<D> {
             let state_records = state_records
                 .into_iter()
                 .filter_map(|(tag, stored_at)| Some((tag, 0, stored_at?)));
-            let entries = group.locations(first_index);
-            let entries = entries.map(|(index, stored_at)| (RecordTag::Moved, index, stored_at));
+            let entries = group
+                .locations(first_index)
+                .map(|(index, stored_at)| (RecordTag::Moved, index, stored_at));
 
             for (tag, index, location) in state_records.chain(entries) {
                 visits += 1;

@@ -68,8 +68,11 @@ impl<F: File> Reader<F> {
             let shared = self.shared.read();
             let start = range.start;
             let end = range.end;
-            let entries = shared.groups.get(&group).into_iter();
-            let entries = entries.flat_map(|group| group.locations(start));
+            let entries = shared
+                .groups
+                .get(&group)
+                .into_iter()
+                .flat_map(|group| group.locations(start));
 
             for (index, location) in entries
                 .take_while(|(index, _)| *index < end)

@@ -172,8 +172,9 @@ pub async fn import_jobs(
     admin: &Address,
     json: bool,
 ) -> Result<(), Error> {
-    let request = Request::new(Method::POST, "/job/v1", &["import"]).query(query);
-    let request = request.body(serde_json::to_string(import).unwrap_or_default());
+    let request = Request::new(Method::POST, "/job/v1", &["import"])
+        .query(query)
+        .body(serde_json::to_string(import).unwrap_or_default());
     let response = request.fetch(admin, TIMEOUT).await?.body;
 
     if json {

@@ -27,8 +27,7 @@ pub type Reply<T> = Result<Json<T>, ApiError>;
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.status);
-        let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         (status, Json(self)).into_response()
     }
 }
@@ -52,13 +51,15 @@ pub struct ApiRequest {
 impl ApiRequest {
     async fn from_request(request: Request) -> Result<Self, ApiError> {
         let (mut head, body) = request.into_parts();
-        let path = RawPathParams::from_request_parts(&mut head, &()).await;
-        let path = path.map_err(|error| ApiError::with_status(error.status(), error))?;
+        let path = RawPathParams::from_request_parts(&mut head, &())
+            .await
+            .map_err(|error| ApiError::with_status(error.status(), error))?;
         // Copy the extensions, because the body size limit is stored in them.
         let mut request = Request::new(body);
         request.extensions_mut().clone_from(&head.extensions);
-        let body = Bytes::from_request(request, &()).await;
-        let body = body.map_err(|error| ApiError::with_status(error.status(), error))?;
+        let body = Bytes::from_request(request, &())
+            .await
+            .map_err(|error| ApiError::with_status(error.status(), error))?;
         Ok(Self { head, path, body })
     }
 

@@ -221,12 +221,13 @@ pub fn read_result<'a>(
 ) -> Result<CallResult<'a>, Error> {
     let mut decoder = Decoder::with(body, Some(Dialect::Final), limits);
 
-    let code = u8::try_from(decoder.int()?).ok();
-    let code = code.filter(|code| *code <= NULL_RESULT + WITH_ATTACHMENTS);
-    let code = code.ok_or(Error::Range {
-        offset: 0,
-        wanted: "result type",
-    })?;
+    let code = u8::try_from(decoder.int()?)
+        .ok()
+        .filter(|code| *code <= NULL_RESULT + WITH_ATTACHMENTS)
+        .ok_or(Error::Range {
+            offset: 0,
+            wanted: "result type",
+        })?;
 
     let start = decoder.position();
     let value = if code % WITH_ATTACHMENTS == NULL_RESULT {

@@ -167,8 +167,11 @@ impl<'a> ValueReader<'a> {
         Ok(Some(match tag {
             UTF8 => String::from_utf8_lossy(bytes),
             UTF16_LE => {
-                let units = bytes.as_chunks::<2>().0.iter();
-                let units = units.map(|pair| u16::from_le_bytes([pair[0], pair[1]]));
+                let units = bytes
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
+                    .map(|pair| u16::from_le_bytes([pair[0], pair[1]]));
                 let text = char::decode_utf16(units).map(|unit| unit.unwrap_or('\u{fffd}'));
                 Cow::Owned(text.collect())
             }

@@ -103,8 +103,8 @@ fn format_handle(handle: &str, value: ValueRef<'_>) -> Option<String> {
             text
         }
         "OffsetTimeHandle" => {
-            let offset = format_field("zoneOffset", "ZoneOffsetHandle");
-            let offset = offset.or_else(|| format_field("offset", "ZoneOffsetHandle"))?;
+            let offset = format_field("zoneOffset", "ZoneOffsetHandle")
+                .or_else(|| format_field("offset", "ZoneOffsetHandle"))?;
             format_field("localTime", "LocalTimeHandle")
                 .or_else(|| format_field("time", "LocalTimeHandle"))?
                 + &offset

@@ -69,8 +69,10 @@ pub fn entry_checksum(index: i64, meta: &EntryMeta, data: &[u8]) -> i64 {
         &meta.learners,
         &meta.old_learners,
     ];
-    let members = members.into_iter().flatten();
-    let members = members.fold(0, |sum, name| sum ^ crc64(name.as_bytes()));
+    let members = members
+        .into_iter()
+        .flatten()
+        .fold(0, |sum, name| sum ^ crc64(name.as_bytes()));
 
     i64::from(meta.kind) ^ (crc64(&log_id) ^ members ^ crc64(data)).cast_signed()
 }

@@ -32,8 +32,8 @@ impl AuthReply {
             0x01 => Self::More(reader.take_rest().to_vec()),
             0xfe => {
                 let plugin = reader.read_zero_terminated()?.to_vec();
-                let salt = reader.take_rest();
-                let salt = salt.get(..SALT_BYTES).unwrap_or(salt).to_vec();
+                let rest = reader.take_rest();
+                let salt = rest.get(..SALT_BYTES).unwrap_or(rest).to_vec();
                 Self::Switch { plugin, salt }
             }
             0xff => {

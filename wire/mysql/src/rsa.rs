@@ -75,8 +75,9 @@ impl PublicKey {
             return Err(KeyError::Exponent(exponent));
         }
 
-        let modulus = Odd::new(BoxedUint::from_be_slice_vartime(modulus)).into_option();
-        let modulus = modulus.ok_or(KeyError::Malformed)?;
+        let modulus = Odd::new(BoxedUint::from_be_slice_vartime(modulus))
+            .into_option()
+            .ok_or(KeyError::Malformed)?;
         Ok(Self { modulus, exponent })
     }
 

@@ -15,10 +15,10 @@ impl MySqlUrl {
     /// Parses `mysql://USER:PASSWORD@HOST:PORT/DATABASE?OPTIONS`, or returns `None` for another
     /// scheme. `mariadb://` and JDBC URLs are also accepted, and the login can be in the options.
     pub fn parse(url: &str) -> Option<Self> {
-        let url = url.strip_prefix("jdbc:").unwrap_or(url);
-        let url = url
+        let without_jdbc = url.strip_prefix("jdbc:").unwrap_or(url);
+        let url = without_jdbc
             .strip_prefix("mysql://")
-            .or(url.strip_prefix("mariadb://"))?;
+            .or(without_jdbc.strip_prefix("mariadb://"))?;
 
         // A password may contain `/`, `?` and `@`, and an option may contain `@`.
         let query = url

@@ -23,8 +23,8 @@ pub(crate) struct FormPart {
 /// fields without its headers.
 pub(crate) fn parse_parts(body: &[u8], count_max: usize) -> Option<Vec<FormPart>> {
     let body = body.trim_ascii_start();
-    let line = body.strip_prefix(b"--")?;
-    let line = line.get(..BOUNDARY_BYTES_MAX + 2).unwrap_or(line);
+    let rest = body.strip_prefix(b"--")?;
+    let line = rest.get(..BOUNDARY_BYTES_MAX + 2).unwrap_or(rest);
     let boundary = str::from_utf8(&line[..memchr::memmem::find(line, b"\r\n")?]).ok()?;
     let chunks = stream::iter([Ok::<_, Infallible>(Bytes::copy_from_slice(body))]);
     // The whole body is available, so the parser never waits.

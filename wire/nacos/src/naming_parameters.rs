@@ -41,11 +41,13 @@ pub fn read_metadata(text: &str) -> Option<BTreeMap<String, Option<String>>> {
         _ => {}
     }
 
-    let pairs = text.split(',').filter(|pair| !pair.trim().is_empty());
-    let pairs = pairs.map(|pair| {
-        let (name, value) = pair.split_once('=')?;
-        Some((name.to_owned(), Some(value.to_owned())))
-    });
+    let pairs = text
+        .split(',')
+        .filter(|pair| !pair.trim().is_empty())
+        .map(|pair| {
+            let (name, value) = pair.split_once('=')?;
+            Some((name.to_owned(), Some(value.to_owned())))
+        });
     pairs.collect()
 }
 

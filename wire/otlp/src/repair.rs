@@ -162,8 +162,10 @@ pub fn repair_json(json: &[u8]) -> Option<RepairedRequest> {
                 1
             }
             _ => {
-                let length = rest.iter().position(|byte| b"\\\"".contains(byte));
-                let length = length.unwrap_or(rest.len());
+                let length = rest
+                    .iter()
+                    .position(|byte| b"\\\"".contains(byte))
+                    .unwrap_or(rest.len());
                 is_changed |= append_lossy(&rest[..length], out);
                 length
             }

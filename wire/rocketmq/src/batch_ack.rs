@@ -80,8 +80,9 @@ impl AckEntry {
     /// Decodes the bit set. Bit `n`, counted from the lowest bit of the first byte, selects the
     /// offset `start_offset + n`.
     fn decode_offsets(&self, count_max: usize) -> Result<Vec<u64>, BatchAckError> {
-        let bytes = STANDARD.decode(&self.bit_set);
-        let bytes = bytes.map_err(|_| BatchAckError::BitSet)?;
+        let bytes = STANDARD
+            .decode(&self.bit_set)
+            .map_err(|_| BatchAckError::BitSet)?;
 
         let mut offsets = Vec::new();
         for (index, byte) in (0_u64..).zip(bytes).filter(|(_, byte)| *byte != 0) {

@@ -200,9 +200,10 @@ pub fn decode(input: &[u8]) -> Result<Decoded<'_>, FrameError> {
         return Ok(Decoded::Incomplete { bytes: 8 });
     };
 
-    let command_bytes = usize::try_from(length).ok();
-    let command_bytes = command_bytes.filter(|bytes| (4..=COMMAND_BYTES_MAX).contains(bytes));
-    let command_bytes = command_bytes.ok_or(FrameError::Length(length.into()))?;
+    let command_bytes = usize::try_from(length)
+        .ok()
+        .filter(|bytes| (4..=COMMAND_BYTES_MAX).contains(bytes))
+        .ok_or(FrameError::Length(length.into()))?;
 
     // This field holds the header's format in its high byte, and its length in the other three.
     let Some(header_field) = read_i32_at(input, 4) else {
@@ -397,10 +398,11 @@ struct HeaderCursor<'a> {
 impl<'a> HeaderCursor<'a> {
     fn take(&mut self, bytes: usize) -> Result<&'a [u8], FrameError> {
         let end = self.position.checked_add(bytes);
-        let slice = end.and_then(|end| self.header.get(self.position..end));
-        let slice = slice.ok_or_else(|| {
-            self.header_error(format!("header truncated: {bytes} more bytes expected"))
-        })?;
+        let slice = end
+            .and_then(|end| self.header.get(self.position..end))
+            .ok_or_else(|| {
+                self.header_error(format!("header truncated: {bytes} more bytes expected"))
+            })?;
         self.position += bytes;
         Ok(slice)
     }

@@ -161,8 +161,8 @@ impl<'a> LenientParser<'a> {
             _ => return Err(self.syntax_error("expected a value")),
         }
 
-        let string = serde_json::from_str(self.current.text);
-        let string = string.map_err(|_| self.syntax_error("invalid string"))?;
+        let string = serde_json::from_str(self.current.text)
+            .map_err(|_| self.syntax_error("invalid string"))?;
         self.consume_token();
         Ok(string)
     }

@@ -201,8 +201,9 @@ impl<'a> MessageCursor<'a> {
     fn take(&mut self, bytes: usize) -> Result<&'a [u8], MessageError> {
         let offset = self.position;
         let end = offset.checked_add(bytes);
-        let slice = end.and_then(|end| self.bytes.get(offset..end));
-        let slice = slice.ok_or(MessageError::Short { at: offset, bytes })?;
+        let slice = end
+            .and_then(|end| self.bytes.get(offset..end))
+            .ok_or(MessageError::Short { at: offset, bytes })?;
         self.position += bytes;
         Ok(slice)
     }

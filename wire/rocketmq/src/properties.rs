@@ -117,8 +117,7 @@ impl Properties {
         let Some(target_index) = self.position(name) else {
             return self.push(name, &value);
         };
-        let pairs = self.iter().enumerate();
-        let pairs = pairs.map(|(index, pair)| {
+        let pairs = self.iter().enumerate().map(|(index, pair)| {
             if index == target_index {
                 (name, &*value)
             } else {

@@ -149,8 +149,8 @@ fn truncated_content_is_always_an_error() {
 
 #[test]
 fn request_round_trips_in_hessian_and_protobuf() {
-    let entries = [("rpc_req_baggage.user", "ann"), ("app", "till")];
-    let entries = entries.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let entries = [("rpc_req_baggage.user", "ann"), ("app", "till")]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let head = RequestHead {
         service: "com.x.Hello:1.0",
         method: "say",

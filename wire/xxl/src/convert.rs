@@ -30,8 +30,10 @@ pub fn job_name(description: &str) -> Option<String> {
 /// Splits one of XXL-JOB's comma-separated lists, and removes empty and repeated items.
 pub fn split_list(list: &str) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    let items = list.split(',').map(str::trim);
-    let items = items.filter(|item| !item.is_empty() && seen.insert(*item));
+    let items = list
+        .split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty() && seen.insert(*item));
     items.map(str::to_owned).collect()
 }
 

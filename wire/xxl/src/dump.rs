@@ -33,8 +33,8 @@ enum Verb {
 
 /// Returns the verb and the table of a statement that concerns one of XXL-JOB's tables.
 fn classify_statement(statement: &[u8]) -> Option<(Verb, Table)> {
-    let head = String::from_utf8_lossy(&statement[..statement.len().min(256)]).to_lowercase();
-    let head = head
+    let lowercase = String::from_utf8_lossy(&statement[..statement.len().min(256)]).to_lowercase();
+    let head = lowercase
         .split('(')
         .next()?
         .replace(['`', '"'], " ")

@@ -36,8 +36,12 @@ pub fn find_zone(name: &str) -> Result<TimeZone, UnknownZone> {
 /// Reads an offset of whole hours, such as `GMT+8`, `UTC+08:00` or `+0800`.
 fn offset_hours(name: &str) -> Option<i8> {
     let offset = name.trim_start_matches(char::is_alphabetic);
-    let hours = offset.strip_suffix(":00").or(offset.strip_suffix("00"));
-    let hours = hours.unwrap_or(offset).parse().ok()?;
+    let hours = offset
+        .strip_suffix(":00")
+        .or(offset.strip_suffix("00"))
+        .unwrap_or(offset)
+        .parse()
+        .ok()?;
 
     (offset.starts_with(['+', '-']) && (-12..=14).contains(&hours)).then_some(hours)
 }

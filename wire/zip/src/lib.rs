@@ -75,8 +75,10 @@ impl Entry<'_> {
     }
 
     fn decompress(&self) -> io::Result<Vec<u8>> {
-        let entry = self.archive.get_entry(self.location);
-        let entry = entry.map_err(io::Error::other)?;
+        let entry = self
+            .archive
+            .get_entry(self.location)
+            .map_err(io::Error::other)?;
         let decoder: Box<dyn Read> = match self.method {
             CompressionMethod::STORE => Box::new(entry.data()),
             CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(entry.data())),

@@ -163,8 +163,10 @@ impl Provider {
     /// Returns whether a Dubbo provider asks for fastjson2. A Rust provider names Hessian as its
     /// `serialization`, whatever it prefers for Java consumers.
     pub(crate) fn prefers_fastjson2(&self) -> bool {
-        let names = self.attributes.get("serialization");
-        let names = names.or(self.attributes.get("prefer.serialization"));
+        let names = self
+            .attributes
+            .get("serialization")
+            .or(self.attributes.get("prefer.serialization"));
         names.is_some_and(|names| names.starts_with("fastjson2"))
     }
 

@@ -409,15 +409,17 @@ fn routed_arguments(
     let declared = method.info.shape.parameters;
     let mut arguments = vec![Json::Null; declared.len()];
     for (index, text) in parameters {
-        let parsed = parse_plain_json(text.as_bytes()).ok();
-        let parsed = parsed.filter(|_| !declared[index].1);
+        let parsed = parse_plain_json(text.as_bytes())
+            .ok()
+            .filter(|_| !declared[index].1);
         let signature = method.descriptor.signatures.get(index);
         let is_element = signature.is_some_and(|name| is_list(name)) && !text.starts_with('[');
 
         if is_element {
             // A Hessian decoder converts a string to the element's type, and serde does not.
-            let element = parsed.filter(|_| method.info.has_json);
-            let element = element.unwrap_or_else(|| text.into());
+            let element = parsed
+                .filter(|_| method.info.has_json)
+                .unwrap_or_else(|| text.into());
             match &mut arguments[index] {
                 Json::Array(items) => items.push(element),
                 first => *first = vec![element].into(),

@@ -104,8 +104,8 @@ impl Finish {
         let context = self.context.as_ref().filter(|_| resources.have_rules());
         let caller = context.and_then(|context| context.caller());
         let began_ns = diwan_core_call::instant_to_ns(now.into_std());
-        let guarded = GuardedCall::new(SharedResources(resources), true, caller, began_ns);
-        let mut guarded = guarded.with_arguments(arguments);
+        let mut guarded = GuardedCall::new(SharedResources(resources), true, caller, began_ns)
+            .with_arguments(arguments);
 
         match guarded.check_rules(began_ns) {
             Ok(wait) => self.wait = wait,

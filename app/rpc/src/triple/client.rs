@@ -96,8 +96,7 @@ impl TripleChannel {
         let service = request.service;
         let method = request.call.method;
         let entries = request.entries;
-        let head = http::Request::post(format!("{}/{}/{method}", self.origin, service.interface));
-        let head = head
+        let head = http::Request::post(format!("{}/{}/{method}", self.origin, service.interface))
             .header("content-type", names::GRPC_PROTO)
             .header("te", "trailers");
         let mut head = head.body(()).map_err(|error| Failure::unsendable(&error))?;

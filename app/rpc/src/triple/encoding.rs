@@ -106,8 +106,9 @@ impl TripleVariant {
                 elements_max: u32::MAX,
             };
             let joined = self.to_hessian(encode);
-            let values = Decoder::with(&joined, Some(self.dialect()), limits).values(types.len());
-            let values = values.map_err(|error| WrapError::Value(error.to_string()))?;
+            let values = Decoder::with(&joined, Some(self.dialect()), limits)
+                .values(types.len())
+                .map_err(|error| WrapError::Value(error.to_string()))?;
             let serialized = values
                 .iter()
                 .map(|value| self.serialize(&|encoder| value.encode(encoder)));

@@ -146,8 +146,9 @@ pub(super) async fn write_with_flow_control(
     while !message.is_empty() {
         stream.reserve_capacity(message.len());
         if stream.capacity() == 0 {
-            let capacity = tokio::time::timeout(timeout, poll_fn(|cx| stream.poll_capacity(cx)));
-            let capacity = capacity.await.map_err(|_| WriteError::Stalled)?;
+            let capacity = tokio::time::timeout(timeout, poll_fn(|cx| stream.poll_capacity(cx)))
+                .await
+                .map_err(|_| WriteError::Stalled)?;
             capacity.and_then(Result::ok).ok_or(WriteError::Closed)?;
             continue;
         }

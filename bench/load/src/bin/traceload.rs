@@ -100,8 +100,10 @@ fn send_traces(arguments: &Arguments, sender: u64) -> std::io::Result<()> {
     let mut trace = sender * traces_per_batch;
 
     while trace < traces {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now = now.unwrap_or_default().as_nanos() as u64;
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_nanos() as u64;
         let body =
             export_request(trace..(trace + traces_per_batch).min(traces), now).encode_to_vec();
         connection.send("POST /v1/traces", headers, &body)?;

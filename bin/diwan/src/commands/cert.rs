@@ -35,8 +35,9 @@ enum Command {
 
 fn parse_days(text: &str) -> std::result::Result<u16, &'static str> {
     const DAY_S: u64 = 86_400;
-    let days = parse_duration(text, Duration::from_secs(DAY_S)).ok();
-    let days = days.and_then(|duration| u16::try_from(duration.as_secs().div_ceil(DAY_S)).ok());
+    let days = parse_duration(text, Duration::from_secs(DAY_S))
+        .ok()
+        .and_then(|duration| u16::try_from(duration.as_secs().div_ceil(DAY_S)).ok());
     days.filter(|days| (1..=3650).contains(days))
         .ok_or("expected a duration from 1d to 3650d")
 }

@@ -70,8 +70,8 @@ async fn no_route_or_protocol_changes_a_protected_namespace() {
 
     // Every route of Nacos that changes configurations gets a valid request for this one.
     let nacos = node.connect("config.nacos").await;
-    let rows = permission_rows();
-    let rows = rows.iter().filter(|row| row.permission == "write");
+    let all_rows = permission_rows();
+    let rows = all_rows.iter().filter(|row| row.permission == "write");
     let routes = rows.filter_map(|row| row.route());
     let mut rejections = 0;
     for (methods, path) in routes.filter(|(_, path)| path.contains("/cs/")) {

@@ -29,8 +29,11 @@ use crate::support::{diwan, start_node};
 
 fn run_cli(admin: &str, arguments: &[&str], input: &str) -> String {
     let mut command = diwan();
-    let command = command.args(arguments).args(["--admin", admin]);
-    let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let command = command
+        .args(arguments)
+        .args(["--admin", admin])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     let mut running = command.stderr(Stdio::piped()).spawn().unwrap();
     let mut stdin = running.stdin.take().unwrap();
     stdin.write_all(input.as_bytes()).unwrap();

@@ -175,10 +175,10 @@ fn every_dispatched_request_in_the_source_is_in_the_table() {
     );
 }
 
-/// Returns the permissions that the port table of docs/operations/security.md lists for each
+/// Returns the permissions that the port table of docs/reference/security.md lists for each
 /// setting.
 pub fn documented_ports() -> BTreeMap<String, BTreeSet<String>> {
-    let text = read_repository_file("docs/operations/security.md");
+    let text = read_repository_file("docs/reference/security.md");
     let table = text
         .lines()
         .skip_while(|line| !line.starts_with("| port |"))

@@ -361,8 +361,10 @@ pub(super) async fn send_grpc(
 /// Returns the node's peak resident memory in MiB.
 pub(super) fn peak_mib(server: &Node) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let peak = peak.unwrap_or_else(|| panic!("the node has exited:\n{}", server.log()));
+    let peak = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .unwrap_or_else(|| panic!("the node has exited:\n{}", server.log()));
     peak.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
 }
 

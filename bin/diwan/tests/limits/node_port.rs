@@ -17,8 +17,9 @@ fn slow_frames_without_the_token_do_not_delay_a_large_write() {
     std::fs::set_permissions(&token, std::fs::Permissions::from_mode(0o600)).unwrap();
 
     let cluster = Cluster::start(root.path(), 3, |_| {
-        let builder = node_builder().stable_leader();
-        let builder = builder.env("DIWAN__CLUSTER__TOKEN_FILE", token.display());
+        let builder = node_builder()
+            .stable_leader()
+            .env("DIWAN__CLUSTER__TOKEN_FILE", token.display());
         builder.args(disable_roles_except(&["config"]))
     });
     let leader = &cluster[wait_for_leader(&cluster, "config")];

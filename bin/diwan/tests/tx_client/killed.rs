@@ -86,8 +86,10 @@ async fn coordinator_killed_between_the_phases_completes_the_transaction() {
         ..TxOptions::new("shop", &cluster.listen)
     };
     let short_timeout = TxClient::start(short_timeout).unwrap();
-    let error = short_timeout.begin("c", Duration::from_secs(1)).await;
-    let error = error.unwrap_err();
+    let error = short_timeout
+        .begin("c", Duration::from_secs(1))
+        .await
+        .unwrap_err();
     assert!(error.was_not_executed(), "{error}");
     let error = short_timeout.commit(&xid).await.unwrap_err();
     assert!(matches!(error, TxError::NotConnected(_)), "{error}");

@@ -46,12 +46,15 @@ impl Connection {
 
     /// Sends a request and waits for the head of its response, without a timeout.
     pub(super) async fn send(mut self, request: Request<Bytes>) -> Result<Response<Body>, Error> {
-        let response = self.sender.try_send_request(request.map(Full::new)).await;
-        let response = response.map_err(|mut error| match error.take_message() {
-            // Hyper returns a request only if it has not written any part of it.
-            Some(_) => Error::Closed(error.into_error()),
-            None => Error::Response(error.into_error()),
-        })?;
+        let response = self
+            .sender
+            .try_send_request(request.map(Full::new))
+            .await
+            .map_err(|mut error| match error.take_message() {
+                // Hyper returns a request only if it has not written any part of it.
+                Some(_) => Error::Closed(error.into_error()),
+                None => Error::Response(error.into_error()),
+            })?;
         Ok(response.map(|incoming| Body {
             incoming,
             connection: self,

@@ -270,10 +270,14 @@ impl Client {
     async fn start_tls(&self, origin: &Origin, stream: TcpStream) -> Result<Connection, Error> {
         let load_system_roots =
             || ClientTls::from_system_roots("localhost").map_err(|reason| reason.to_string());
-        let trust = self.trust.get_or_init(load_system_roots).as_ref();
-        let trust = trust.map_err(|reason| Error::NoAuthorities(reason.clone()))?;
-        let tls = trust.to_server(self.server_name.as_deref().unwrap_or(origin.server_name()));
-        let tls = tls.map_err(|error| Error::Connect(io::Error::other(error)))?;
+        let trust = self
+            .trust
+            .get_or_init(load_system_roots)
+            .as_ref()
+            .map_err(|reason| Error::NoAuthorities(reason.clone()))?;
+        let tls = trust
+            .to_server(self.server_name.as_deref().unwrap_or(origin.server_name()))
+            .map_err(|error| Error::Connect(io::Error::other(error)))?;
         let stream = tls.connect(stream).await.map_err(Error::Handshake)?;
         Connection::new(stream, self.title_case_headers).await
     }
@@ -295,8 +299,8 @@ pub fn send_blocking(
     limits: Limits,
 ) -> Result<Response<Bytes>, Error> {
     let send = move || {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().build().map_err(Error::Connect)?;
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().build().map_err(Error::Connect)?;
         let client = Client::default().with_title_case_headers();
         runtime.block_on(client.send(origin, request, body, limits))
     };

@@ -41,10 +41,13 @@ impl Origin {
             return Err(UrlError::Scheme(url.to_owned()));
         }
 
-        let uri = format!("http://{rest}").parse::<Uri>();
-        let uri = uri.map_err(|error| UrlError::Syntax(url.to_owned(), error))?;
-        let host = uri.host().filter(|host| !host.is_empty());
-        let host = host.ok_or_else(|| UrlError::NoHost(url.to_owned()))?;
+        let uri = format!("http://{rest}")
+            .parse::<Uri>()
+            .map_err(|error| UrlError::Syntax(url.to_owned(), error))?;
+        let host = uri
+            .host()
+            .filter(|host| !host.is_empty())
+            .ok_or_else(|| UrlError::NoHost(url.to_owned()))?;
 
         let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let path = uri.path_and_query().map_or("", |path| path.as_str());

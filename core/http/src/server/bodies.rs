@@ -138,8 +138,10 @@ fn check_element_limits(
         Syntax::Form => (false, true),
         Syntax::CheckedByRoute | Syntax::Otlp => (false, false),
         Syntax::Detect => {
-            let content_type = head.headers.get(header::CONTENT_TYPE);
-            let content_type = content_type.map_or(&[][..], |content_type| content_type.as_bytes());
+            let content_type = head
+                .headers
+                .get(header::CONTENT_TYPE)
+                .map_or(&[][..], |content_type| content_type.as_bytes());
             (
                 matches!(body.trim_ascii_start().first(), Some(b'{' | b'[')),
                 content_type.starts_with(b"application/x-www-form-urlencoded"),

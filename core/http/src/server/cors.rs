@@ -144,8 +144,11 @@ mod tests {
                 .uri(path)
                 .header("origin", origin);
             let request = request.header("access-control-request-headers", "authorization");
-            let response = router.clone().oneshot(request.body(Body::empty()).unwrap());
-            let response = response.await.unwrap();
+            let response = router
+                .clone()
+                .oneshot(request.body(Body::empty()).unwrap())
+                .await
+                .unwrap();
 
             let get = |name| response.headers().get(name).map(|it| it.to_str().unwrap());
             assert_eq!(response.status(), status, "{origin}");

@@ -94,8 +94,8 @@ fn read_snappy(block: &[u8], bytes_max: usize) -> Result<Vec<u8>, DecompressErro
 
 fn read_zstd(mut frames: &[u8], limit: u64, plain: &mut Vec<u8>) -> io::Result<usize> {
     for _ in 0..ZSTD_FRAMES_MAX {
-        let frame = StreamingDecoder::new_with_max_window_size(&mut frames, limit);
-        let frame = frame.map_err(|error| io::Error::other(error.to_string()))?;
+        let frame = StreamingDecoder::new_with_max_window_size(&mut frames, limit)
+            .map_err(|error| io::Error::other(error.to_string()))?;
         frame.take(limit - plain.len() as u64).read_to_end(plain)?;
         if frames.is_empty() || plain.len() as u64 == limit {
             return Ok(plain.len());

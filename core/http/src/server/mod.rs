@@ -101,8 +101,10 @@ async fn serve_requests(
 
         let handling = client.map_err(Rejection::Client).and_then(|client| {
             let is_stream = request.version() == Version::HTTP_2;
-            let slot = is_stream.then(|| streams.admit(&request).map(Arc::new));
-            let slot = slot.transpose().map_err(|_| Rejection::TooManyStreams)?;
+            let slot = is_stream
+                .then(|| streams.admit(&request).map(Arc::new))
+                .transpose()
+                .map_err(|_| Rejection::TooManyStreams)?;
 
             request.extensions_mut().insert(ConnectInfo(client));
             if let Some(tls) = tls {

@@ -37,8 +37,7 @@ impl OverloadResult {
     /// the breaker opens, and then floods the service with reads of an existing account.
     pub(super) fn inject(bank: &BankProcesses) -> io::Result<JoinHandle<io::Result<Self>>> {
         let clients = bank.account_clients().map_err(io::Error::other)?;
-        let client = clients.into_iter().next();
-        let client = client.ok_or(io::ErrorKind::NotFound)?;
+        let client = clients.into_iter().next().ok_or(io::ErrorKind::NotFound)?;
         Ok(tokio::spawn(async move {
             let breaker = trip_and_close_breaker(&client).await;
             let mut total = Self::flood(&client).await?;

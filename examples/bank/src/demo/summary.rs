@@ -31,8 +31,8 @@ impl fmt::Display for Summary<'_> {
 
         // A very short file finishes before the demo reaches the points at which it kills.
         let node = describe_killed_node(report.nodes);
-        let killed = [(report.service, "an account service"), (report.node, &node)];
-        let killed = killed
+        let outages = [(report.service, "an account service"), (report.node, &node)];
+        let killed = outages
             .iter()
             .filter(|(outage, _)| !outage.downtime.is_zero());
         // Only the first line has the label.

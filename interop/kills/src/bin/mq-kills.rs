@@ -226,8 +226,7 @@ fn run_scenario(arguments: &Arguments, seed: u64) -> Result<String, BoxError> {
 /// Starts the nodes. Returns them and the addresses of their name servers.
 fn start_cluster(arguments: &Arguments) -> Result<(Vec<Node>, Vec<String>), BoxError> {
     let location = (&*arguments.place, arguments.port);
-    let tier = arguments.tier.as_ref();
-    let tier = tier.map_or_else(String::new, |url| {
+    let tier = arguments.tier.as_ref().map_or_else(String::new, |url| {
         format!("tier = {url:?}\ntier_local_mb = 0\n")
     });
     let config = |port| {

@@ -144,8 +144,8 @@ impl Participant for ParticipantService {
     async fn transfer(&self, url: String, cents: i64, cents_there: i64) -> String {
         let work = async {
             error_if_not_empty(self.change(cents).await)?;
-            let remote = ParticipantClient::direct(&url, consumer_options());
-            let remote = remote.map_err(|error| WorkError::Other(error.to_string()))?;
+            let remote = ParticipantClient::direct(&url, consumer_options())
+                .map_err(|error| WorkError::Other(error.to_string()))?;
             error_if_not_empty(remote.change(cents_there).await?)
         };
         match Transactional::new("mixed").run(&self.client, work).await {
@@ -303,8 +303,10 @@ impl Scenarios {
     }
 
     async fn check_commit(&self) -> Result<(), Error> {
-        let xid = self.transfer([1, 2]).await;
-        let xid = xid.map_err(|error| format!("{error:?}"))?;
+        let xid = self
+            .transfer([1, 2])
+            .await
+            .map_err(|error| format!("{error:?}"))?;
         check_equal("one", self.first.take_steps(), ["try 1", "commit 1"])?;
         check_equal("other", self.second.take_steps(), ["try 2", "commit 2"])?;
         check_equal(

@@ -55,8 +55,11 @@ pub(super) async fn run_cases(run: &mut CaseRunner, remote: &Remote) {
             .await;
         match expect_failure(outcome)? {
             RpcError::Exception(thrown) => {
-                let code = thrown.fields.iter().find(|(name, _)| name == "code");
-                let code = code.and_then(|(_, value)| value.as_i64());
+                let code = thrown
+                    .fields
+                    .iter()
+                    .find(|(name, _)| name == "code")
+                    .and_then(|(_, value)| value.as_i64());
                 let text = thrown.to_string();
                 check_equal(
                     &("com.diwan.interop.KitchenException: no".to_owned(), Some(5)),

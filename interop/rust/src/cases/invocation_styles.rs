@@ -71,8 +71,9 @@ async fn run_asynchronous_cases(run: &mut CaseRunner, remote: &Remote) {
             let _ = send.send(outcome);
         })
         .map_err(|error| error.to_string())?;
-        let outcome = timeout(Duration::from_secs(3), receive).await;
-        let outcome = outcome.map_err(|error| error.to_string())?;
+        let outcome = timeout(Duration::from_secs(3), receive)
+            .await
+            .map_err(|error| error.to_string())?;
         match expect_failure(outcome.map_err(|error| error.to_string())?)? {
             RpcError::Exception(exception) => check_equal(&3, &exception.code),
             other => Err(other.into()),

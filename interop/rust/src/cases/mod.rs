@@ -215,8 +215,8 @@ macro_rules! each {
         $run.case($name, async {
             for input in $inputs {
                 let expected = $crate::Kitchen::$method(&$remote.local, input.clone()).await;
-                let got = $remote.kitchen.$method(input.clone()).await;
-                let got = got.map_err(|error| {
+                let result = $remote.kitchen.$method(input.clone()).await;
+                let got = result.map_err(|error| {
                     $crate::cases::CaseFailure::from(format!(
                         "for {}: {error}",
                         $crate::cases::shorten(&format!("{input:?}"))

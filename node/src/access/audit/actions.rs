@@ -97,8 +97,10 @@ fn match_request<'a>(
 /// differently.
 fn add_nacos_names(values: &mut Values<'_>) {
     let first_value = |names: &[&str], default: &str| {
-        let present = names.iter().filter_map(|name| values.get(name));
-        let mut present = present.map(|value| value.trim_matches('"'));
+        let mut present = names
+            .iter()
+            .filter_map(|name| values.get(name))
+            .map(|value| value.trim_matches('"'));
         let value = present.find(|value| !value.is_empty());
         value.unwrap_or(default).to_owned()
     };
@@ -229,8 +231,8 @@ mod tests {
 
             if is_admin_change(&method.parse().unwrap(), route.path) {
                 let (parent, last) = route.path.rsplit_once('/').unwrap();
-                let endings = choices.next_back().cloned().unwrap_or(vec![last.into()]);
-                let endings = endings.iter().filter_map(Value::as_str);
+                let values = choices.next_back().cloned().unwrap_or(vec![last.into()]);
+                let endings = values.iter().filter_map(Value::as_str);
                 requests.extend(endings.map(|ending| (method, format!("{parent}/{ending}"))));
             }
         }

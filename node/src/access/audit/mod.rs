@@ -205,8 +205,10 @@ impl Audit {
         request: Request,
         handler: impl FnOnce(Request) -> F,
     ) -> Response {
-        let from = request.extensions().get::<ConnectInfo<SocketAddr>>();
-        let from = from.map(|ConnectInfo(from)| *from);
+        let from = request
+            .extensions()
+            .get::<ConnectInfo<SocketAddr>>()
+            .map(|ConnectInfo(from)| *from);
         let Some(from) =
             from.filter(|_| is_audited_client_change(request.method(), request.uri().path()))
         else {

@@ -45,8 +45,10 @@ impl ProviderClient {
         form: Option<String>,
     ) -> Result<T, LoginError> {
         let failed = |reason: String| LoginError::Provider(format!("{url}: {reason}"));
-        let response = self.send(url, authorization, form).await;
-        let response = response.map_err(|error| failed(error.to_string()))?;
+        let response = self
+            .send(url, authorization, form)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
         let status = response.status();
         let body = response.into_body();
         if status == StatusCode::OK {

@@ -109,8 +109,9 @@ impl Oidc {
 
         // The prefix distinguishes these users from local users in the audit log.
         let name = format!("oidc:{}", claims.user_name(&self.settings.name_claim));
-        let groups = claims.groups(&self.settings.groups_claim);
-        let groups = groups.unwrap_or_default();
+        let groups = claims
+            .groups(&self.settings.groups_claim)
+            .unwrap_or_default();
         let role = self.settings.highest_role(&groups);
         let user = ExternalUser {
             name: &name,

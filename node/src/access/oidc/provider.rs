@@ -58,8 +58,9 @@ fn percent_encode(text: &str) -> String {
 }
 
 fn encode_form(fields: &[(&str, &str)]) -> String {
-    let fields = fields.iter();
-    let fields = fields.map(|(name, value)| format!("{name}={}", percent_encode(value)));
+    let fields = fields
+        .iter()
+        .map(|(name, value)| format!("{name}={}", percent_encode(value)));
     fields.collect::<Vec<_>>().join("&")
 }
 

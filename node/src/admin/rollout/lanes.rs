@@ -81,8 +81,9 @@ async fn save_lane(
 /// Checks that the cluster can enforce a lane, and returns the instances that it must fit.
 async fn check_environment(rollouts: &Rollouts, lane: &Lane) -> Result<Vec<AppInstance>, ApiError> {
     if let Some(condition) = &lane.abort_when {
-        let result = evaluate_condition(rollouts, condition).await;
-        let result = result.map_err(|error| ApiError::invalid_field("abort_when", error))?;
+        let result = evaluate_condition(rollouts, condition)
+            .await
+            .map_err(|error| ApiError::invalid_field("abort_when", error))?;
         if let Some(value) = result {
             let detail = format!("it is already true, with the value {value}");
             return Err(ApiError::invalid_field("abort_when", detail));

@@ -118,8 +118,9 @@ impl Coordinator {
         let step = if backups.settings.has_uploads() {
             // The uploader is about to replace a chain of another destination.
             let destination = backups.settings.destination.to_string();
-            let chain = records.read_local_chain(&record);
-            let chain = chain.filter(|chain| chain.destination == destination);
+            let chain = records
+                .read_local_chain(&record)
+                .filter(|chain| chain.destination == destination);
             first_upload = chain.as_ref().map(|chain| chain.next);
             next_step_with_uploads(&schedule, chain.as_ref(), interval_s, backups.now_s())
         } else {

@@ -287,8 +287,9 @@ pub(super) fn split_file_name(path: &Path) -> Result<(Destination, String), Loca
 
     // The options can contain slashes, and so does the scheme before the bucket.
     let (address, options) = url.split_at(url.find('?').unwrap_or(url.len()));
-    let parts = address.rsplit_once('/');
-    let parts = parts.filter(|(parent, _)| Location::is_url(parent));
+    let parts = address
+        .rsplit_once('/')
+        .filter(|(parent, _)| Location::is_url(parent));
     let (parent, name) = parts.unwrap_or((address, ""));
 
     let parent = format!("{parent}{options}").parse()?;

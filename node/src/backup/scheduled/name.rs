@@ -76,8 +76,9 @@ impl BackupName {
 
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = Timestamp::from_second(self.started_s.cast_signed()).unwrap_or(Timestamp::MAX);
-        let time = time.strftime(TIME_FORMAT);
+        let started =
+            Timestamp::from_second(self.started_s.cast_signed()).unwrap_or(Timestamp::MAX);
+        let time = started.strftime(TIME_FORMAT);
         write!(f, "{PREFIX}{:06}-{time}{EXTENSION}", self.sequence)
     }
 }
@@ -112,8 +113,9 @@ impl UploadName {
 
 impl fmt::Display for UploadName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = Timestamp::from_millisecond(self.until_ms.cast_signed());
-        let time = time.unwrap_or(Timestamp::MAX).strftime(UPLOAD_TIME_FORMAT);
+        let time = Timestamp::from_millisecond(self.until_ms.cast_signed())
+            .unwrap_or(Timestamp::MAX)
+            .strftime(UPLOAD_TIME_FORMAT);
         write!(f, "{}{time}{UPLOAD_EXTENSION}", upload_prefix(self.id))
     }
 }

@@ -67,8 +67,10 @@ impl RecordStore {
         let cluster = cluster_directory_name(cluster_id, &report.epoch);
 
         // A restored copy has the record of its source, whose backups are not its own.
-        let stored = self.registers.get(RECORD_KEY);
-        let stored = stored.and_then(|json| serde_json::from_slice::<Record>(&json).ok());
+        let stored = self
+            .registers
+            .get(RECORD_KEY)
+            .and_then(|json| serde_json::from_slice::<Record>(&json).ok());
         let own = stored.filter(|record| strip_fork(&record.cluster) == cluster);
         Some(own.unwrap_or_else(|| Record {
             cluster,

@@ -86,8 +86,9 @@ pub(super) fn abandoned_drafts<'a>(
     next_upload: Option<UploadId>,
     own_node: &str,
 ) -> Vec<&'a str> {
-    let in_use = current.filter(|attempt| attempt.node != own_node);
-    let in_use = in_use.map(|attempt| attempt.name);
+    let in_use = current
+        .filter(|attempt| attempt.node != own_node)
+        .map(|attempt| attempt.name);
 
     let is_abandoned = |file: &&str| {
         let backup = BackupName::from_file(file).or_else(|| BackupName::from_manifest_file(file));

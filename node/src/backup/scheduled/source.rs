@@ -46,8 +46,10 @@ pub(super) fn start_backup<'a>(
     on_segment: SegmentHandler<'a>,
 ) -> io::Result<ChunkReader<'a>> {
     let sources = &backups.sources;
-    let source = backups.runtime.block_on(sources.describe_backup());
-    let mut source = source.ok_or_else(|| io::Error::other("the node has stopped"))?;
+    let mut source = backups
+        .runtime
+        .block_on(sources.describe_backup())
+        .ok_or_else(|| io::Error::other("the node has stopped"))?;
     source.head.origin = Some(origin);
     source.files = sources.audit.files_for_backup();
 

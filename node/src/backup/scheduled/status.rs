@@ -42,13 +42,16 @@ impl ScheduledBackups {
 
     /// Describes why scheduled backups are failing, for the node's status.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let failure = self.records.read_local().and_then(|record| record.failure);
-        let failure = failure.map(|failure| {
-            format!(
-                "attempt {} of the scheduled backup has failed on {}: {}",
-                failure.count, failure.node, failure.reason
-            )
-        });
+        let failure = self
+            .records
+            .read_local()
+            .and_then(|record| record.failure)
+            .map(|failure| {
+                format!(
+                    "attempt {} of the scheduled backup has failed on {}: {}",
+                    failure.count, failure.node, failure.reason
+                )
+            });
 
         let record_error = self.record_error.lock().clone();
         let record_error = record_error.map(|error| format!("cannot schedule a backup: {error}"));

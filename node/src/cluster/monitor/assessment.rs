@@ -119,11 +119,13 @@ impl Assessment {
         // The disk is hung if a log's entries stay unsynced. A full disk is a different failure, so
         // it gets a target that is always reached.
         for (name, log) in &own_report.logs {
-            let tracker = self.trackers.entry(name.clone());
-            let tracker = tracker.or_insert_with(|| LogTracker {
-                has_been_member: log.last_index > 0,
-                ..LogTracker::default()
-            });
+            let tracker = self
+                .trackers
+                .entry(name.clone())
+                .or_insert_with(|| LogTracker {
+                    has_been_member: log.last_index > 0,
+                    ..LogTracker::default()
+                });
             let target = if own_report.is_disk_full {
                 0
             } else {

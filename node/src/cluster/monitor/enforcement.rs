@@ -69,8 +69,7 @@ impl Enforcement {
         let best = own.best_availability();
         for role in ROLES {
             // A role without a log is fenced when all other roles are.
-            let availability = self.view.availability(role.logs);
-            let availability = availability.max(best);
+            let availability = self.view.availability(role.logs).max(best);
 
             match availability {
                 Availability::Serving => _ = self.cut_off_since.remove(role.name),

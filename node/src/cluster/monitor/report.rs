@@ -76,8 +76,11 @@ impl LogHealth {
         let followers = status.peers.iter().map(|follower| &follower.peer);
         let members = configured.iter().chain(followers);
         let voters = status.configuration.peers.iter();
-        let learners = status.configuration.learners.iter();
-        let learners = learners.chain(&status.configuration.old_learners);
+        let learners = status
+            .configuration
+            .learners
+            .iter()
+            .chain(&status.configuration.old_learners);
 
         Self {
             cluster_id: status.cluster_id.map(|id| id.to_string()),

@@ -134,10 +134,13 @@ fn allow_list(kind: &PortKind, file: &Table) -> Result<(String, AllowList), Conf
             .into_iter()
             .chain(own_allow_key(kind))
         {
-            let entries = setting_value(file, &key).and_then(Value::as_array);
-            let entries = entries.into_iter().flatten().filter_map(Value::as_str);
-            let list = AllowList::parse(entries);
-            let list = list.map_err(|error| ConfigError(format!("{key}: {error}")))?;
+            let entries = setting_value(file, &key)
+                .and_then(Value::as_array)
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_str);
+            let list = AllowList::parse(entries)
+                .map_err(|error| ConfigError(format!("{key}: {error}")))?;
             if !list.is_empty() {
                 effective = (key, list);
             }

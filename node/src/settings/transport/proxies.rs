@@ -65,8 +65,8 @@ fn accepts_proxies(kind: &PortKind) -> bool {
 }
 
 fn parse_proxy_networks(key: &str, entries: &[String]) -> Result<AllowList, ConfigError> {
-    let networks = AllowList::parse(entries);
-    let networks = networks.map_err(|error| ConfigError(format!("security.{key}: {error}")))?;
+    let networks = AllowList::parse(entries)
+        .map_err(|error| ConfigError(format!("security.{key}: {error}")))?;
 
     if !networks.is_empty() && !is_restrictive(networks.networks()) {
         return Err(ConfigError(format!(

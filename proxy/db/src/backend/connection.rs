@@ -466,8 +466,8 @@ impl Backend {
             Some(0x00) => Ok(ResponseStart::Done(self.apply_ok_packet(&payload)?)),
             Some(0xfb) => Ok(ResponseStart::File(payload)),
             _ => {
-                let count = read_column_count(&payload);
-                let count = count.map_err(|malformed| self.protocol_error(&malformed))?;
+                let count = read_column_count(&payload)
+                    .map_err(|malformed| self.protocol_error(&malformed))?;
                 Ok(ResponseStart::Columns(self.read_definitions(count).await?))
             }
         }

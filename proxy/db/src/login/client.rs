@@ -69,8 +69,9 @@ pub(crate) async fn exchange_handshake(
     let connection = match tls.filter(|_| Login::is_tls_request(&response)) {
         None => Connection::Plain(client),
         Some(tls) => {
-            let secured = timeout(LOGIN_TIMEOUT, tls.accept(client)).await;
-            let mut secured = secured.map_err(|_| LoginError::Timeout)??;
+            let mut secured = timeout(LOGIN_TIMEOUT, tls.accept(client))
+                .await
+                .map_err(|_| LoginError::Timeout)??;
             let mut channel = LoginChannel::new(&mut secured, sequence);
             response = channel.read().await?;
             sequence = channel.sequence;

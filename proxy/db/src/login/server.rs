@@ -62,8 +62,9 @@ pub(crate) async fn log_in_to_server(
     let mut channel = LoginChannel::new(&mut stream, 1);
     channel.write(&login.write_tls_request()).await?;
 
-    let secured = timeout(CONNECT_TIMEOUT, tls.connect(stream)).await;
-    let mut secured = secured.map_err(|_| LoginError::Timeout)??;
+    let mut secured = timeout(CONNECT_TIMEOUT, tls.connect(stream))
+        .await
+        .map_err(|_| LoginError::Timeout)??;
     let mut channel = LoginChannel::new(&mut secured, 2);
     let ok_packet = send_credentials(source, &mut channel, greeting, login).await?;
     Ok((Connection::Tls(Box::new(secured)), ok_packet))

@@ -22,8 +22,8 @@ impl Session {
     pub(super) async fn execute_bulk(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let id = read_statement_id(payload)?;
         let statement = self.prepared.get(id)?;
-        let bulk = BulkExecute::read(payload, statement.long_data.len(), &statement.types);
-        let bulk = bulk.map_err(invalid_arguments_error)?;
+        let bulk = BulkExecute::read(payload, statement.long_data.len(), &statement.types)
+            .map_err(invalid_arguments_error)?;
         statement.types.clone_from(&bulk.types);
 
         let sql = statement.sql.clone();

@@ -28,8 +28,12 @@ impl Session {
         name: &[u8],
         releases: bool,
     ) -> Result<(), CommandError> {
-        let savepoints = self.transaction.as_ref().map(|open| &open.savepoints[..]);
-        let mut savepoints = savepoints.unwrap_or_default().iter();
+        let mut savepoints = self
+            .transaction
+            .as_ref()
+            .map(|open| &open.savepoints[..])
+            .unwrap_or_default()
+            .iter();
         let Some(position) = savepoints.position(|existing| existing.eq_ignore_ascii_case(name))
         else {
             let name = String::from_utf8_lossy(name);

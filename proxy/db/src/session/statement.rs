@@ -66,8 +66,9 @@ pub(crate) async fn send_part(
 
 /// Returns whether a statement consists of exactly these words, ignoring case.
 fn is_exact_statement(sql: &[u8], wanted: [&str; 2]) -> bool {
-    let words = sql.split(|byte| b" \t\r\n;".contains(byte));
-    let mut words = words.filter(|word| !word.is_empty());
+    let mut words = sql
+        .split(|byte| b" \t\r\n;".contains(byte))
+        .filter(|word| !word.is_empty());
     let is_same = |wanted: &str| {
         let word = words.next().unwrap_or_default();
         word.eq_ignore_ascii_case(wanted.as_bytes())

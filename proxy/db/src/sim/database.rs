@@ -157,8 +157,10 @@ impl SimDatabase {
     fn execute(&mut self, connection: u32, sql: &str) -> Result<(), ServerError> {
         self.detect_disconnects();
         let words: Vec<&str> = sql.split(' ').collect();
-        let open_branch = self.connections.get_mut(&connection);
-        let open_branch = open_branch.ok_or_else(|| server_error(CONNECTION_KILLED))?;
+        let open_branch = self
+            .connections
+            .get_mut(&connection)
+            .ok_or_else(|| server_error(CONNECTION_KILLED))?;
 
         match words[..] {
             ["XA", "START", name] => {

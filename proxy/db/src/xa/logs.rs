@@ -314,8 +314,12 @@ impl SharedStoreState {
             return Ok(None);
         };
 
-        let owner = head.owner.as_deref().map(str::parse::<Owner>);
-        let owner = owner.and_then(Result::ok).map(|owner| owner.name);
+        let owner = head
+            .owner
+            .as_deref()
+            .map(str::parse::<Owner>)
+            .and_then(Result::ok)
+            .map(|owner| owner.name);
         let mut peer_logs = self.peer_logs.lock();
         let peer_log = peer_logs.entry(worker).or_insert_with(|| PeerLog {
             seen: head.seen,

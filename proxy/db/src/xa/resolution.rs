@@ -149,11 +149,14 @@ impl Ledger {
     /// Returns the unfinished transactions, each with the databases that have yet to commit. That
     /// list is empty if there is no decision.
     pub(crate) fn open_transactions(&self) -> Vec<(TransactionId, Vec<String>)> {
-        let decided = self.decided.iter().filter(|(_, open)| !open.is_empty());
-        let decided = decided.map(|(id, open)| {
-            let sources = open.iter().map(|participant| participant.source.clone());
-            (*id, sources.collect())
-        });
+        let decided = self
+            .decided
+            .iter()
+            .filter(|(_, open)| !open.is_empty())
+            .map(|(id, open)| {
+                let sources = open.iter().map(|participant| participant.source.clone());
+                (*id, sources.collect())
+            });
         let live = self.live.iter().filter(|id| !self.decided.contains_key(id));
         let mut transactions: Vec<_> = live.map(|id| (*id, Vec::new())).chain(decided).collect();
         transactions.sort_by_key(|(id, _)| *id);

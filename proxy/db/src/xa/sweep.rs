@@ -273,11 +273,12 @@ mod tests {
     async fn a_decided_branch_that_disappears_is_counted_once() {
         let directory = tempfile::tempdir().unwrap();
         let logs = DecisionLogs::on_disk(directory.path()).unwrap();
-        let participants = [("confirmed", true), ("lost", true), ("reader", false)];
-        let participants = participants.map(|(source, has_written)| Participant {
-            source: source.into(),
-            has_written,
-        });
+        let participants = [("confirmed", true), ("lost", true), ("reader", false)].map(
+            |(source, has_written)| Participant {
+                source: source.into(),
+                has_written,
+            },
+        );
 
         let mut transaction = logs.begin();
         transaction

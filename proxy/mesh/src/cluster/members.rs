@@ -94,16 +94,20 @@ enum SubsetFallback {
 
 impl SubsetConfig {
     pub(super) fn read(section: &Section<'_>) -> Option<Self> {
-        let selectors = section.text_lists("subset_selectors");
-        let selectors = selectors.into_iter().map(|keys| {
-            let keys: BTreeSet<_> = keys.into_iter().map(str::to_owned).collect();
-            keys.into_iter().collect::<Vec<_>>()
-        });
+        let selectors = section
+            .text_lists("subset_selectors")
+            .into_iter()
+            .map(|keys| {
+                let keys: BTreeSet<_> = keys.into_iter().map(str::to_owned).collect();
+                keys.into_iter().collect::<Vec<_>>()
+            });
         let selectors: Vec<_> = selectors.collect();
 
-        let default = section.section("default_subset");
-        let default = default.map(|default| default.pairs()).unwrap_or_default();
-        let default = default.into_iter();
+        let default = section
+            .section("default_subset")
+            .map(|default| default.pairs())
+            .unwrap_or_default()
+            .into_iter();
         let fallback = match section.number("fall_back_policy").unwrap_or(0) {
             0 => SubsetFallback::None,
             1 => SubsetFallback::Any,
@@ -204,8 +208,9 @@ impl Members {
     ) -> Self {
         let hosts_of = |lane| LaneHosts::new(lane, &hosts, subsets, selections);
         let names = BTreeSet::from_iter(hosts.iter().filter_map(|host| host.lane()));
-        let lanes = names.into_iter();
-        let lanes = lanes.map(|name| (name.to_owned(), hosts_of(Some(name))));
+        let lanes = names
+            .into_iter()
+            .map(|name| (name.to_owned(), hosts_of(Some(name))));
 
         Self {
             lanes: lanes.collect(),

@@ -165,12 +165,14 @@ impl ClusterReader<'_> {
             workers: self.workers,
         };
 
-        let previous_members = previous.map(|previous| previous.members.load_full());
-        let previous_members = previous_members.unwrap_or_default();
+        let previous_members = previous
+            .map(|previous| previous.members.load_full())
+            .unwrap_or_default();
         let (source, discovered) = self.read_host_source(section, &previous_members);
 
-        let subsets = section.section("lb_subset_config");
-        let subsets = subsets.and_then(|subsets| SubsetConfig::read(&subsets));
+        let subsets = section
+            .section("lb_subset_config")
+            .and_then(|subsets| SubsetConfig::read(&subsets));
         let slow_start = section
             .section("slow_start")
             .and_then(|config| read_slow_start(&config));

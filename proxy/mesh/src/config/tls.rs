@@ -89,8 +89,8 @@ fn read_context(section: &Section<'_>) -> Option<Pem> {
     }
 
     section.accept_unused(&["ticket"]);
-    let alpn = section.text("alpn").unwrap_or_default();
-    let alpn = alpn.split(',').filter(|name| !name.is_empty());
+    let alpn_list = section.text("alpn").unwrap_or_default();
+    let alpn = alpn_list.split(',').filter(|name| !name.is_empty());
     Some(Pem {
         ca: read_pem(section, "ca_cert"),
         chain: read_pem(section, "cert_chain"),

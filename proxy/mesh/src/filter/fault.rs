@@ -32,8 +32,8 @@ impl Fault {
             ))
         });
 
-        let headers = section.sections("headers");
-        let headers = headers.iter().filter_map(|header| {
+        let header_sections = section.sections("headers");
+        let headers = header_sections.iter().filter_map(|header| {
             let value = header.text("value").unwrap_or_default();
             Some((header.required_text("name")?.to_owned(), value.to_owned()))
         });

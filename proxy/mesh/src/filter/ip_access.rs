@@ -47,8 +47,8 @@ impl IpAccess {
             }
         };
 
-        let rules = section.sections("ips");
-        let rules = rules
+        let rule_sections = section.sections("ips");
+        let rules = rule_sections
             .iter()
             .map(|rule| (allows(rule, "action"), Networks::read(rule, "addrs")));
         let forwarded = section.text("header").map(|name| ForwardedHeader {

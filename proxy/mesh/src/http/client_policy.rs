@@ -76,12 +76,15 @@ fn route_owners<'c>(
         return Vec::new();
     };
 
-    let names = contexts.as_slice().iter().flat_map(TlsContext::names);
-    let names = names.filter(|name| {
-        router
-            .virtual_host_for_authority(name)
-            .is_some_and(|named_host| std::ptr::eq(named_host, host))
-    });
+    let names = contexts
+        .as_slice()
+        .iter()
+        .flat_map(TlsContext::names)
+        .filter(|name| {
+            router
+                .virtual_host_for_authority(name)
+                .is_some_and(|named_host| std::ptr::eq(named_host, host))
+        });
     let domains = host.domains.iter().map(|domain| split_port(domain).0);
 
     let mut owners: Vec<_> = names

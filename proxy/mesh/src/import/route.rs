@@ -57,8 +57,8 @@ fn read_duration(setting: Option<&Setting>) -> Option<String> {
         });
     }
 
-    let text = setting.peek()?.to_ascii_lowercase();
-    let text = text.trim_start_matches("pt");
+    let lowercase = setting.peek()?.to_ascii_lowercase();
+    let text = lowercase.trim_start_matches("pt");
     let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
     (unit != text && ["ms", "s", "m", "h"].contains(&unit)).then(|| {
         setting.mark_as_read();

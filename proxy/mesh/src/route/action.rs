@@ -75,8 +75,7 @@ impl Forward {
             .as_ref()
             .ok_or_else(|| unknown(&target.name))?;
 
-        let cluster = cluster.for_service(service);
-        let cluster = cluster.ok_or_else(|| {
+        let cluster = cluster.for_service(service).ok_or_else(|| {
             no_route("the limit of registry services per cluster has been reached")
         })?;
         Ok((cluster, target.group))

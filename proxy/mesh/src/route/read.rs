@@ -99,18 +99,21 @@ impl RouteParser<'_> {
             response.followed_by(&outer_rules[1]),
         ];
         let mut login_paths = Vec::new();
-        let routes = section.sections("routers");
-        let routes = routes.iter().enumerate().filter_map(|(index, section)| {
-            let name = section
-                .text("name")
-                .map_or_else(|| format!("{name}[{index}]"), str::to_owned);
-            let mut route = self.read_route(section, name, &outer_rules)?;
-            match &mut route.login_exemption {
-                Some(guarded) => guarded.clone_from(&login_paths),
-                None => login_paths.extend(route.matcher.paths().cloned()),
-            }
-            Some(Arc::new(route))
-        });
+        let route_sections = section.sections("routers");
+        let routes = route_sections
+            .iter()
+            .enumerate()
+            .filter_map(|(index, section)| {
+                let name = section
+                    .text("name")
+                    .map_or_else(|| format!("{name}[{index}]"), str::to_owned);
+                let mut route = self.read_route(section, name, &outer_rules)?;
+                match &mut route.login_exemption {
+                    Some(guarded) => guarded.clone_from(&login_paths),
+                    None => login_paths.extend(route.matcher.paths().cloned()),
+                }
+                Some(Arc::new(route))
+            });
         let routes = routes.collect();
 
         if let Some(filters) = section
@@ -138,8 +141,10 @@ impl RouteParser<'_> {
         let direct = section.section("direct_response");
         let status = direct.as_ref().and_then(|direct| direct.number("status"));
         let conditions = section.section("match");
-        let owner = section.text("name").map(str::to_owned);
-        let owner = owner.or_else(|| Some(conditions.as_ref()?.fingerprint(&[])));
+        let owner = section
+            .text("name")
+            .map(str::to_owned)
+            .or_else(|| Some(conditions.as_ref()?.fingerprint(&[])));
         section.name_state_owner(&owner.unwrap_or_default());
 
         let matcher = match conditions {
@@ -173,8 +178,9 @@ impl RouteParser<'_> {
                 scheme: text("scheme_redirect"),
             })
         } else if let Some(route) = &forward_section {
-            let mirror = section.section("request_mirror_policies");
-            let mirror = mirror.filter(|mirror| mirror.has_value("cluster"));
+            let mirror = section
+                .section("request_mirror_policies")
+                .filter(|mirror| mirror.has_value("cluster"));
             let mut forward = self.read_forward(
                 route,
                 &matcher,

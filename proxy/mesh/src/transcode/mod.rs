@@ -70,8 +70,8 @@ impl TranscoderRules {
         // MOSN can also transcode before routing. Routes here always match the HTTP request.
         section.accept_unused(&["trans"]);
 
-        let rules = section.sections("rules");
-        let rules = rules.iter().filter_map(|rule| {
+        let rule_sections = section.sections("rules");
+        let rules = rule_sections.iter().filter_map(|rule| {
             let matcher = rule.section_or_empty("matcher_config")?;
             if let Some(other) = matcher
                 .text("matcher_type")

@@ -262,8 +262,10 @@ fn modulo_key(key: &Key, cut: (usize, usize)) -> Result<i128, ShardKeyError> {
 
     let units: Vec<u16> = key.to_string().encode_utf16().collect();
     let end = units.len().saturating_sub(cut.1);
-    let part = units.get(cut.0..end).filter(|part| !part.is_empty());
-    let part = part.ok_or_else(|| ShardKeyError::TooShort(key.clone()))?;
+    let part = units
+        .get(cut.0..end)
+        .filter(|part| !part.is_empty())
+        .ok_or_else(|| ShardKeyError::TooShort(key.clone()))?;
 
     let text = String::from_utf16_lossy(part);
     text.parse().map_err(|_| ShardKeyError::NotInteger(text))

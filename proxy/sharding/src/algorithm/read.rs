@@ -135,8 +135,8 @@ impl Algorithm {
 }
 
 fn read_inline(expression: &str) -> Result<Algorithm, AlgorithmError> {
-    let expression = expression.trim();
-    let expression = expression.strip_prefix("<GROOVY>").unwrap_or(expression);
+    let trimmed = expression.trim();
+    let expression = trimmed.strip_prefix("<GROOVY>").unwrap_or(trimmed);
     Ok(Algorithm::Inline(Template::read(expression)?))
 }
 

@@ -264,8 +264,9 @@ impl<'a> ExpressionParser<'a> {
         let mut value: Option<Expression> = None;
         for _ in 0..DEPTH_MAX {
             let rest = &self.text[self.position..];
-            let end = rest.find([quote, '\\', '$']);
-            let end = end.ok_or_else(|| self.syntax_error("unterminated string"))?;
+            let end = rest
+                .find([quote, '\\', '$'])
+                .ok_or_else(|| self.syntax_error("unterminated string"))?;
 
             let append = |value: Option<Expression>, next| match value {
                 Some(value) => Expression::Binary("+", Box::new(value), Box::new(next)),

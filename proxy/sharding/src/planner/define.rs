@@ -191,8 +191,8 @@ impl PlanRequest<'_> {
                 edits.extend(self.name_edit(name, self.physical_name_in_shard(shard, name)?));
             }
 
-            let physical_name = self.physical_name_in_shard(shard, definition.tables[0])?;
-            let physical_name = physical_name
+            let physical_name = self
+                .physical_name_in_shard(shard, definition.tables[0])?
                 .unwrap_or_else(|| self.lexed.unquoted_name(definition.tables[0].name).into());
             edits.extend(self.stored_name_edits(definition, shard, &physical_name));
 

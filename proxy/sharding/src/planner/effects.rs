@@ -62,8 +62,8 @@ fn session_variable(lexed: &Lexed<'_>, index: usize) -> Option<SessionValue> {
     let is_assigned = lexed.token_is(0, "SET")
         && lexed.token_is_any(index.saturating_sub(1), &["SET", ","])
         && lexed.token_is_any(index + 1, &["=", ":="]);
-    let name = lexed.unquoted_name(index).to_ascii_lowercase();
-    let name = name
+    let full_name = lexed.unquoted_name(index).to_ascii_lowercase();
+    let name = full_name
         .trim_start_matches("@@")
         .trim_start_matches("session.")
         .trim_start_matches("local.");

@@ -206,8 +206,7 @@ impl<'a> RuleReader<'a> {
             return None;
         };
 
-        let properties = map_entries(entry.node.get("props")).iter();
-        let properties = properties.map(|property| {
+        let properties = map_entries(entry.node.get("props")).iter().map(|property| {
             (
                 property.key.clone(),
                 scalar_str(&property.node).unwrap_or_default().to_owned(),
@@ -614,8 +613,8 @@ impl<'a> RuleReader<'a> {
 
     /// Parses a binding group such as `t_order, t_item` or `name:t_order,t_item`.
     fn read_binding_group(&mut self, group: &Node) {
-        let names = scalar_str(group).unwrap_or_default();
-        let names = names.split_once(':').map_or(names, |(_, names)| names);
+        let text = scalar_str(group).unwrap_or_default();
+        let names = text.split_once(':').map_or(text, |(_, names)| names);
 
         let mut first = None;
         for name in names.split(',').map(str::trim) {

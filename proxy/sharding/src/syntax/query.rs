@@ -29,8 +29,9 @@ impl Parser<'_> {
     /// Returns whether a query starts at the current token, which follows an opening parenthesis.
     /// In `((SELECT ..) d JOIN t)` or `((SELECT ..) + 1)`, the inner query is only an operand.
     pub(super) fn is_query(&self) -> bool {
-        let first = (self.position..).find(|&index| !self.lexed.token_is(index, "("));
-        let first = first.unwrap_or(self.position);
+        let first = (self.position..)
+            .find(|&index| !self.lexed.token_is(index, "("))
+            .unwrap_or(self.position);
         if !self.lexed.token_is_any(first, &["SELECT", "WITH"]) {
             return false;
         }

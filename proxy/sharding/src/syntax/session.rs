@@ -70,8 +70,9 @@ impl Parser<'_> {
                 if !query {
                     self.accept("CONNECTION");
                 }
-                let id = String::from_utf8_lossy(self.lexed.text(self.position)).parse();
-                let id = id.map_err(|_| self.unexpected_token())?;
+                let id = String::from_utf8_lossy(self.lexed.text(self.position))
+                    .parse()
+                    .map_err(|_| self.unexpected_token())?;
                 self.position += 1;
                 Command::Kill { id, query }
             }
@@ -189,8 +190,8 @@ impl Parser<'_> {
 
         let target = match self.next_kind() {
             Some(TokenKind::UserVariable) => {
-                let name = lowercase_name(self.position);
-                let name = name.strip_prefix(b"@").unwrap_or(&name);
+                let full_name = lowercase_name(self.position);
+                let name = full_name.strip_prefix(b"@").unwrap_or(&full_name);
                 Target::User(
                     name.iter()
                         .copied()
@@ -200,8 +201,8 @@ impl Parser<'_> {
             }
 
             Some(TokenKind::SystemVariable) => {
-                let name = lowercase_name(self.position);
-                let name = name.strip_prefix(b"@@").unwrap_or(&name).to_vec();
+                let full_name = lowercase_name(self.position);
+                let name = full_name.strip_prefix(b"@@").unwrap_or(&full_name).to_vec();
                 let scopes = [&b"global."[..], b"session.", b"local."];
                 let scope = scopes.iter().position(|scope| name.starts_with(scope));
                 let name = name[scope.map_or(0, |index| scopes[index].len())..].to_vec();

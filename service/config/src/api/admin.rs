@@ -402,8 +402,10 @@ async fn read_item(configuration: Configuration, call: ApiRequest) -> Reply<Conf
         .find(|| lookup().filter(|item| item.version() != 0))
         .await;
     // A deleted configuration still has its history.
-    let item = item.map_err(ApiError::unavailable)?.or_else(lookup);
-    let item = item.ok_or_else(|| ApiError::missing("configuration", &*key))?;
+    let item = item
+        .map_err(ApiError::unavailable)?
+        .or_else(lookup)
+        .ok_or_else(|| ApiError::missing("configuration", &*key))?;
     Ok(Json(describe_item(&key, &item, true)))
 }
 

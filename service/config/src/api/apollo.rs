@@ -71,8 +71,11 @@ async fn list_services(
     let forwarded = headers.get("x-forwarded-proto");
     let is_behind_tls_proxy = forwarded.is_some_and(|scheme| scheme == "https");
 
-    let addresses = configuration.client_addresses(peer, &headers, |endpoints| &endpoints.apollo);
-    let addresses = addresses.await.into_iter().enumerate();
+    let addresses = configuration
+        .client_addresses(peer, &headers, |endpoints| &endpoints.apollo)
+        .await
+        .into_iter()
+        .enumerate();
     let services = addresses.map(|(index, address)| {
         // Only the first address is the one that the client has used.
         let scheme = if index == 0 && is_behind_tls_proxy {
@@ -174,8 +177,10 @@ impl KeyResolver<'_> {
     /// letter case is noticed by the next poll.
     fn watched_keys(&self, namespace: &str) -> Vec<Readable<Key>> {
         let suffixed = format!("{}{PROPERTIES_SUFFIX}", without_suffix(namespace));
-        let suffixed = self.exact_keys(&suffixed).into_iter();
-        let suffixed = suffixed.flat_map(|key| self.caller.read(key));
+        let suffixed = self
+            .exact_keys(&suffixed)
+            .into_iter()
+            .flat_map(|key| self.caller.read(key));
         suffixed.chain(self.lookup_keys(namespace)).collect()
     }
 }
@@ -190,8 +195,9 @@ fn without_suffix(namespace: &str) -> &str {
 
 impl ApolloQuery {
     fn client(&self, application: &str, peer: SocketAddr) -> Client {
-        let labels = [("label", &self.label), ("zone", &self.data_center)];
-        let labels = labels.into_iter().filter(|(_, value)| !value.is_empty());
+        let labels = [("label", &self.label), ("zone", &self.data_center)]
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty());
         Client {
             ip: if self.ip.is_empty() {
                 peer.ip().to_string()

@@ -18,10 +18,14 @@ const SORT_FIELDS: [SortField<UserGrant>; 3] = [
 ];
 
 fn describe_grants(stored: &Users) -> Vec<UserGrant> {
-    let users = stored.all().iter();
-    let users = users.map(|(name, user)| (name, false, &user.grants));
-    let sso_groups = stored.sso_groups().iter();
-    let sso_groups = sso_groups.map(|(name, grants)| (name, true, grants));
+    let users = stored
+        .all()
+        .iter()
+        .map(|(name, user)| (name, false, &user.grants));
+    let sso_groups = stored
+        .sso_groups()
+        .iter()
+        .map(|(name, grants)| (name, true, grants));
 
     let mut rows = Vec::new();
     for (name, sso_group, grants) in users.chain(sso_groups) {

@@ -326,9 +326,11 @@ impl GrpcService {
         }
 
         let unregistered = || Failure::new(Code::Unregistered, "Connection is unregistered.");
-        let session = connection.session.get();
-        let session = session.filter(|_| !connection.is_closed.load(Relaxed));
-        let session = session.ok_or_else(unregistered)?;
+        let session = connection
+            .session
+            .get()
+            .filter(|_| !connection.is_closed.load(Relaxed))
+            .ok_or_else(unregistered)?;
 
         let configuration = &self.configuration;
         connection.mark_active();

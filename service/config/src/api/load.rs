@@ -100,8 +100,10 @@ impl Configuration {
     }
 
     pub(super) fn local_load(&self) -> NodeLoad {
-        let identity = self.nodes.as_ref();
-        let identity = identity.map(|nodes| (nodes.name.clone(), nodes.endpoints.nacos.clone()));
+        let identity = self
+            .nodes
+            .as_ref()
+            .map(|nodes| (nodes.name.clone(), nodes.endpoints.nacos.clone()));
         let (node, address) = identity.unwrap_or_default();
         NodeLoad {
             node,

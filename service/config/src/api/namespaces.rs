@@ -56,8 +56,9 @@ impl Configuration {
         let before_first = Key::start_of("", NAMESPACES_GROUP);
 
         let unrestricted = Principal::unrestricted();
-        let items = self.scan_after(&unrestricted, Some(before_first));
-        let items = items.take_while(|(key, _)| is_description(key));
+        let items = self
+            .scan_after(&unrestricted, Some(before_first))
+            .take_while(|(key, _)| is_description(key));
         let descriptions = items.filter_map(|(key, item)| {
             let description = NamespaceDescription::parse(&item.live.as_ref()?.content);
             Some((key.data_id, (description, item.version())))

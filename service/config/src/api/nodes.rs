@@ -89,10 +89,12 @@ impl ClusterNodes {
         for name in names.into_iter().filter(|name| *name != self.name) {
             let call = caller.request(&name, query.clone());
             calls.spawn(async move {
-                let response = call.await.map_err(|error| error.to_string());
-                let response = response.and_then(|response| {
-                    serde_json::from_slice(&response).map_err(|error| error.to_string())
-                });
+                let response = call
+                    .await
+                    .map_err(|error| error.to_string())
+                    .and_then(|response| {
+                        serde_json::from_slice(&response).map_err(|error| error.to_string())
+                    });
                 (name, response)
             });
         }
@@ -148,14 +150,17 @@ impl Configuration {
                 age_ms: None,
             });
 
-        let polling = self.polling_clients.clients_polling(key).into_iter();
-        let polling = polling.map(|(client, md5, age)| ReportedWatcher {
-            ip: client.ip,
-            application: client.application,
-            labels: client.labels,
-            md5: self.listed_md5(key, md5),
-            age_ms: Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-        });
+        let polling =
+            self.polling_clients
+                .clients_polling(key)
+                .into_iter()
+                .map(|(client, md5, age)| ReportedWatcher {
+                    ip: client.ip,
+                    application: client.application,
+                    labels: client.labels,
+                    md5: self.listed_md5(key, md5),
+                    age_ms: Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+                });
 
         watching.chain(polling).collect()
     }

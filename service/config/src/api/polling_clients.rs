@@ -133,8 +133,9 @@ impl PollingClients {
     pub(super) fn watched_by(&self, ip: &str) -> Vec<(Key, String)> {
         let table = self.lock_table();
         let clients = table.clients.iter().filter(|(name, _)| name.0 == ip);
-        let held = clients.flat_map(|(_, client)| &client.held);
-        let held = held.filter(|(_, (_, last_request))| is_within_retention(*last_request));
+        let held = clients
+            .flat_map(|(_, client)| &client.held)
+            .filter(|(_, (_, last_request))| is_within_retention(*last_request));
         held.map(|(key, (md5, _))| (key.clone(), md5.clone()))
             .collect()
     }

@@ -96,13 +96,16 @@ pub(super) async fn count_rejections(
 ) -> Response {
     let response = next.run(request).await;
 
-    let code = response.extensions().get().copied();
-    let code = code.or(match response.status() {
-        StatusCode::BAD_REQUEST => Some(Code::BadParameter),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Some(Code::Forbidden),
-        StatusCode::PAYLOAD_TOO_LARGE => Some(Code::TooLarge),
-        _ => None,
-    });
+    let code = response
+        .extensions()
+        .get()
+        .copied()
+        .or(match response.status() {
+            StatusCode::BAD_REQUEST => Some(Code::BadParameter),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Some(Code::Forbidden),
+            StatusCode::PAYLOAD_TOO_LARGE => Some(Code::TooLarge),
+            _ => None,
+        });
     if let Some(code) = code {
         rejections.count_rejection(code);
     }

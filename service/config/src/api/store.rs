@@ -504,8 +504,9 @@ impl Configuration {
             let mut releases = Vec::new();
             let mut cursor = None;
             loop {
-                let page = archive.list(cursor, usize::MAX, &decode_release);
-                let page = page.map_err(io::Error::other)?;
+                let page = archive
+                    .list(cursor, usize::MAX, &decode_release)
+                    .map_err(io::Error::other)?;
                 releases.extend(page.entries);
                 cursor = page.more;
                 if cursor.is_none() || releases.last().is_some_and(|oldest| oldest.number == 1) {

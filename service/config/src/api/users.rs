@@ -78,8 +78,7 @@ pub(super) fn stored_namespace(namespace: &str) -> String {
 }
 
 fn describe_user(name: &str, user: &User) -> api::User {
-    let namespaces = user.namespaces.iter();
-    let namespaces = namespaces.map(|name| displayed_namespace(name));
+    let namespaces = user.namespaces.iter().map(|name| displayed_namespace(name));
 
     let grants = user.grants.iter().map(|grant| api::Grant {
         namespace: grant.namespace.clone(),
@@ -296,8 +295,10 @@ async fn validate_queue_rights(
 
         if let Some(name) = right.strip_prefix(USER_RIGHT_PREFIX) {
             let lookup = || configuration.store.users().get(name).map(drop);
-            let user = configuration.find(lookup).await;
-            let user = user.map_err(ApiError::unavailable)?;
+            let user = configuration
+                .find(lookup)
+                .await
+                .map_err(ApiError::unavailable)?;
             user.ok_or_else(|| ApiError::missing("user", name))?;
         } else {
             QueueKey::parse(&format!("secret {right}")).map_err(ApiError::invalid)?;

@@ -217,8 +217,7 @@ fn check_xml(content: &str) -> Result<(), (usize, String)> {
     loop {
         let offset = usize::try_from(reader.buffer_position()).unwrap_or(usize::MAX);
         let error_at = |reason: &dyn ToString| Err((offset, reason.to_string()));
-        let event = reader.read_event();
-        let event = event.map_err(|error| {
+        let event = reader.read_event().map_err(|error| {
             let offset = usize::try_from(reader.error_position()).unwrap_or(usize::MAX);
             (offset, error.to_string())
         })?;

@@ -311,8 +311,8 @@ impl Config {
             .listen("config.nacos", grpc_address(self.nacos))?;
 
         let http = configuration.with_availability_check(api::nacos_router(configuration.clone()));
-        let http = api::with_login(configuration.clone(), http);
-        let http = http.merge(api::nacos_public_router(configuration.clone()));
+        let http = api::with_login(configuration.clone(), http)
+            .merge(api::nacos_public_router(configuration.clone()));
         let bound = node
             .ports
             .serve_under("config.nacos", self.nacos, &["/nacos/"], http)

@@ -430,8 +430,8 @@ impl Configs {
         gray: Option<String>,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let subject = gray.as_ref().map(|gray| format!("gray release {gray:?}"));
-        let subject = subject.as_deref().unwrap_or("value");
+        let gray_release = gray.as_ref().map(|gray| format!("gray release {gray:?}"));
+        let subject = gray_release.as_deref().unwrap_or("value");
         self.modify_item(
             key,
             subject,

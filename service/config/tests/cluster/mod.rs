@@ -92,8 +92,9 @@ impl Cluster {
             options,
             ..SharedLog::default()
         }));
-        let nodes = (0..count).map(|index| Self::start_node(&log, index, Configs::default()));
-        let nodes = nodes.collect();
+        let nodes = (0..count)
+            .map(|index| Self::start_node(&log, index, Configs::default()))
+            .collect();
         Self { log, nodes }
     }
 

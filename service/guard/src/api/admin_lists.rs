@@ -144,13 +144,15 @@ mod tests {
 
     #[test]
     fn reports_are_summed_per_application_and_resource() {
-        let reports = [("shop", 2, 30), ("bank", 4, 10), ("shop", 3, 20)];
-        let reports = reports.map(|(app, pass, average_us)| GuardedResource {
-            app: app.to_owned(),
-            pass,
-            average_us: Some(average_us),
-            ..GuardedResource::default()
-        });
+        let reports =
+            [("shop", 2, 30), ("bank", 4, 10), ("shop", 3, 20)].map(|(app, pass, average_us)| {
+                GuardedResource {
+                    app: app.to_owned(),
+                    pass,
+                    average_us: Some(average_us),
+                    ..GuardedResource::default()
+                }
+            });
         let totals = sum_by_resource(reports.into_iter());
         let totals = Vec::from_iter(
             totals

@@ -70,8 +70,10 @@ impl Quota {
 }
 
 async fn handle_command(State(quota): State<Quota>, request: Request) -> Response {
-    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
-    let peer = peer.map(|ConnectInfo(peer)| *peer);
+    let peer = request
+        .extensions()
+        .get::<ConnectInfo<SocketAddr>>()
+        .map(|ConnectInfo(peer)| *peer);
     let (head, body) = request.into_parts();
     let Ok(body) = to_bytes(body, COMMAND_BYTES_MAX).await else {
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();
@@ -108,8 +110,10 @@ async fn handle_command(State(quota): State<Quota>, request: Request) -> Respons
 }
 
 fn read_parameters(query: &str, form: &str) -> HashMap<String, String> {
-    let pairs = query.split('&').chain(form.trim().split('&'));
-    let pairs = pairs.filter_map(|pair| pair.split_once('='));
+    let pairs = query
+        .split('&')
+        .chain(form.trim().split('&'))
+        .filter_map(|pair| pair.split_once('='));
     pairs
         .map(|(name, value)| (name.to_owned(), decode_form_value(value)))
         .collect()
@@ -259,8 +263,7 @@ impl Quota {
             "cluster/server/modifyTransportConfig" => self.check_transport(parameters),
             "cluster/server/modifyNamespaceSet" => self.check_namespace_set(parameters),
             "api" => {
-                let commands = general::COMMANDS.iter().chain(&COMMANDS);
-                let commands = commands.map(
+                let commands = general::COMMANDS.iter().chain(&COMMANDS).map(
                     |(name, description)| json!({ "url": format!("/{name}"), "desc": description }),
                 );
                 Ok(commands.collect::<Json>().to_string())
@@ -338,8 +341,10 @@ impl Quota {
         });
 
         self.with_rules(|quotas| {
-            let namespaces = quotas.namespaces().iter();
-            let namespaces = namespaces.filter(|(name, _)| is_wanted(name));
+            let namespaces = quotas
+                .namespaces()
+                .iter()
+                .filter(|(name, _)| is_wanted(name));
             let rules = namespaces.filter_map(|(_, namespace)| namespace.rules.get(&kind));
             let mut rules = Vec::from_iter(rules.flatten());
             for rule in from_store {
@@ -424,8 +429,7 @@ impl Quota {
     fn server_info(&self) -> Json {
         let configs = self.namespace_configs();
         let namespaces: Vec<&String> = configs.keys().collect();
-        let connections = self.client_counts().into_iter();
-        let connections = connections.map(|(namespace, count)| json!({ "namespace": namespace, "connectedCount": count, "connectionSet": [] }));
+        let connections = self.client_counts().into_iter().map(|(namespace, count)| json!({ "namespace": namespace, "connectedCount": count, "connectionSet": [] }));
         let flow = json!(self.with_rules(|quotas| quotas.global_config()));
 
         let mut decider = self.inner.decider.lock();

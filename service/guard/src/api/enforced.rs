@@ -36,8 +36,12 @@ const ATTEMPTS_MAX: usize = 20;
 impl Quota {
     /// Returns the command ports of an application's registered instances, in order.
     pub(super) fn instance_addresses(&self, app: &str) -> Vec<SocketAddr> {
-        let instances = self.inner.applications.list_live().into_iter();
-        let instances = instances.filter(|(instance, _)| instance.app == app);
+        let instances = self
+            .inner
+            .applications
+            .list_live()
+            .into_iter()
+            .filter(|(instance, _)| instance.app == app);
         let mut addresses = Vec::from_iter(instances.map(|(instance, _)| instance.address()));
         addresses.cold_sort();
         addresses
@@ -66,8 +70,10 @@ async fn read_instance(address: SocketAddr) -> InstanceRules {
         }
     }
 
-    let nodes = CommandCentre::new(address).query("clusterNode").await;
-    let nodes = nodes.filter(|text| diwan_wire_limits::check_json(text.as_bytes()).is_ok());
+    let nodes = CommandCentre::new(address)
+        .query("clusterNode")
+        .await
+        .filter(|text| diwan_wire_limits::check_json(text.as_bytes()).is_ok());
     let nodes: Vec<Value> = serde_json::from_str(&nodes.unwrap_or_default()).unwrap_or_default();
     let names = nodes.iter().filter_map(|node| node["resource"].as_str());
     instance.resources = names.map(str::to_owned).collect();
@@ -82,8 +88,9 @@ pub(super) async fn read_instances(addresses: Vec<SocketAddr>) -> Vec<InstanceRu
 }
 
 pub(super) async fn list_enforced_rules(quota: Quota, call: ApiRequest) -> Reply<EnforcedRules> {
-    let query = call.list_query()?;
-    let query = query.with_limit_bounds(INSTANCES_MAX, INSTANCES_MAX);
+    let query = call
+        .list_query()?
+        .with_limit_bounds(INSTANCES_MAX, INSTANCES_MAX);
     let app = readable_application(&call)?;
     let mut addresses = quota.instance_addresses(app);
     addresses.retain(|address| query.matches(&address.to_string()));
@@ -211,8 +218,11 @@ async fn with_added_rules(
     may_take_over: bool,
 ) -> Result<Value, AddError> {
     let managed = BTreeSet::from_iter(enforced_rules(&stored.rules).into_keys());
-    let local = stored.rules.get(&StoredRuleKind::Local);
-    let local = local.and_then(|local| local.first()).map(RuleText::to_json);
+    let local = stored
+        .rules
+        .get(&StoredRuleKind::Local)
+        .and_then(|local| local.first())
+        .map(RuleText::to_json);
     let mut local = RuleLists::from_stored(&local.unwrap_or_default());
 
     for (kind, rules) in added.iter().filter(|(_, rules)| !rules.is_empty()) {

@@ -261,11 +261,12 @@ impl Quota {
         let cpu_time = self.inner.general.cpu_time.zip(ProcessorTime::now());
         let cpu = cpu_time.and_then(|(before, now)| now.busy_since(&before));
 
-        let metrics = [("__system_load__", machine_load()), ("__cpu_usage__", cpu)];
-        let metrics = metrics.into_iter().filter_map(|(name, value)| {
-            let value = value.filter(|value| *value > 0.0)? * 10_000.0;
-            Some(format!("{second}|{name}|{}|0|0|0|0|0|0|0\n", value as u64))
-        });
+        let metrics = [("__system_load__", machine_load()), ("__cpu_usage__", cpu)]
+            .into_iter()
+            .filter_map(|(name, value)| {
+                let value = value.filter(|value| *value > 0.0)? * 10_000.0;
+                Some(format!("{second}|{name}|{}|0|0|0|0|0|0|0\n", value as u64))
+            });
         Ok(metrics.collect())
     }
 }

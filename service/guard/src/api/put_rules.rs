@@ -30,13 +30,17 @@ impl Quota {
 
         // Only the first error is reported: a parse error, then an invalid rule, then a duplicate
         // flow ID.
-        let rules = list.iter().enumerate();
-        let rules = rules.map(|(index, rule)| ClusterRule::parse(kind, index, rule));
-        let rules = rules.collect::<Result<Vec<_>, _>>().and_then(|rules| {
-            let errors = find_rule_errors(kind.sentinel_kind(), &list).into_iter();
-            let mut errors = errors.chain(duplicate_flow_ids(kind.sentinel_kind(), &list));
-            errors.next().map_or(Ok(rules), Err)
-        });
+        let rules = list
+            .iter()
+            .enumerate()
+            .map(|(index, rule)| ClusterRule::parse(kind, index, rule))
+            .collect::<Result<Vec<_>, _>>()
+            .and_then(|rules| {
+                let mut errors = find_rule_errors(kind.sentinel_kind(), &list)
+                    .into_iter()
+                    .chain(duplicate_flow_ids(kind.sentinel_kind(), &list));
+                errors.next().map_or(Ok(rules), Err)
+            });
 
         let rules = rules.map_err(|error| {
             // A misspelt name often explains a missing field.

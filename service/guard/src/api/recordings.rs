@@ -94,15 +94,16 @@ impl Recordings {
         };
 
         recording.count = 0;
-        let programs = std::mem::take(&mut recording.programs).into_iter();
-        let programs = programs.map(|((app, program), (calls, missed))| {
-            json!(RecordedCalls {
-                app,
-                program,
-                calls,
-                missed
-            })
-        });
+        let programs = std::mem::take(&mut recording.programs).into_iter().map(
+            |((app, program), (calls, missed))| {
+                json!(RecordedCalls {
+                    app,
+                    program,
+                    calls,
+                    missed
+                })
+            },
+        );
         programs.collect()
     }
 }

@@ -147,8 +147,10 @@ impl Config {
             }),
         );
 
-        let tokens = node.ports.listen("quota.listen", self.listen);
-        let tokens = tokens.map(|listener| quota.serve_tokens(listener));
+        let tokens = node
+            .ports
+            .listen("quota.listen", self.listen)
+            .map(|listener| quota.serve_tokens(listener));
         let commands = quota
             .clone()
             .command_routes()

@@ -266,8 +266,10 @@ impl Ledger {
             window: SlidingWindow::new(rule.window_ms, rule.samples),
             arguments: Vec::new(),
         };
-        let counter = self.counters.entry((rule.kind, rule.flow_id));
-        let counter = counter.or_insert_with(new_counter);
+        let counter = self
+            .counters
+            .entry((rule.kind, rule.flow_id))
+            .or_insert_with(new_counter);
 
         if counter.shape != shape {
             *counter = new_counter();

@@ -56,12 +56,15 @@ fn queue_key(trigger: &RunDispatch) -> QueueKey {
         | Route::ShardingBroadcast => true,
     };
 
-    let executor = run.executor.as_ref().filter(|_| is_spread);
-    let executor = executor.map_or(0, |address| {
-        let mut hasher = DefaultHasher::new();
-        address.hash(&mut hasher);
-        hasher.finish()
-    });
+    let executor = run
+        .executor
+        .as_ref()
+        .filter(|_| is_spread)
+        .map_or(0, |address| {
+            let mut hasher = DefaultHasher::new();
+            address.hash(&mut hasher);
+            hasher.finish()
+        });
 
     ((run.job, executor), run.send_at_ms, run.id)
 }

@@ -168,8 +168,10 @@ impl Mailer {
 
     async fn send_email(&self, email: Email<'_>) -> Result<(), DeliveryError> {
         let rejected = |error: &dyn ToString| DeliveryError::Rejected(error.to_string());
-        let server = self.server.clone();
-        let server = server.ok_or_else(|| rejected(&"job.smtp_server is not set"))?;
+        let server = self
+            .server
+            .clone()
+            .ok_or_else(|| rejected(&"job.smtp_server is not set"))?;
 
         let domain = server.from.email.domain();
         let message_id = format!("<{}@{domain}>", diwan_core_auth::random_token());

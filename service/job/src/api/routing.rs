@@ -24,8 +24,10 @@ const EXCLUSIONS_INTERVAL: Duration = Duration::from_millis(250);
 fn executor_connection(appname: &str, address: &str) -> InstanceConnection {
     let origin = Origin::parse(address).ok().map(|(origin, _)| origin);
     let host = origin.as_ref().map_or(address, Origin::server_name);
-    let port = origin.as_ref().and_then(|it| it.address().rsplit_once(':'));
-    let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
+    let port = origin
+        .as_ref()
+        .and_then(|it| it.address().rsplit_once(':'))
+        .and_then(|(_, port)| port.parse::<u16>().ok());
 
     InstanceConnection {
         kind: ConnectionKind::Executor,
@@ -162,8 +164,10 @@ fn count_running_runs(scheduler: &Scheduler, address: &str) -> u64 {
         RunState::Decided => run.send_at_ms <= scheduler.now_ms() + AHEAD_MS,
         _ => false,
     };
-    let runs = scheduler.runs(0).filter(is_running);
-    let runs = runs.filter(|run| !run.has_steps() && run.executor.as_deref() == Some(address));
+    let runs = scheduler
+        .runs(0)
+        .filter(is_running)
+        .filter(|run| !run.has_steps() && run.executor.as_deref() == Some(address));
     runs.count() as u64
 }
 
@@ -189,20 +193,21 @@ impl Jobs {
             }
         }
 
-        let connections = matching.into_iter();
-        let connections = connections.map(|(executor, placement, mut connection)| {
-            // The executor is itself among those that can do its work.
-            let placements = placements_by_app[&executor.app].iter();
-            let mut substitutes = placements.filter(|other| other.can_replace(&placement));
-            connection.is_last = !placement.is_hidden && substitutes.nth(1).is_none();
+        let connections = matching
+            .into_iter()
+            .map(|(executor, placement, mut connection)| {
+                // The executor is itself among those that can do its work.
+                let placements = placements_by_app[&executor.app].iter();
+                let mut substitutes = placements.filter(|other| other.can_replace(&placement));
+                connection.is_last = !placement.is_hidden && substitutes.nth(1).is_none();
 
-            if query.hosts.is_some() && placement.is_drained {
-                connection.pending =
-                    self.with_state(|it| count_running_runs(it, &executor.address));
-            }
-            connection.name = executor.app;
-            connection
-        });
+                if query.hosts.is_some() && placement.is_drained {
+                    connection.pending =
+                        self.with_state(|it| count_running_runs(it, &executor.address));
+                }
+                connection.name = executor.app;
+                connection
+            });
         connections.collect()
     }
 }

@@ -298,8 +298,9 @@ impl std::str::FromStr for Cron {
             }
         };
 
-        let years = rest.first().filter(|years| **years != "*");
-        let years = years
+        let years = rest
+            .first()
+            .filter(|years| **years != "*")
             .map(|years| FieldValues::parse(Field::Year, years))
             .transpose()?;
 

@@ -397,8 +397,9 @@ impl Scheduler {
             return Err(Rejection::TooManyRuns(open_runs));
         }
 
-        let run = self.create_runs(id, &new_run, output);
-        let run = run.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
+        let run = self
+            .create_runs(id, &new_run, output)
+            .ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
         if let Some(request_id) = new_run.request_id.filter(|_| self.stores_request_ids()) {
             self.requests
                 .add(TriggerRequest::new(id, &request_id, run, time));

@@ -65,8 +65,9 @@ impl DueTimes {
 
     /// Iterates over the times, earliest first.
     pub fn iter(&self) -> impl Iterator<Item = u64> {
-        let steps = self.steps();
-        let steps = steps.flat_map(|(step_ms, count)| (0..count).map(move |_| step_ms));
+        let steps = self
+            .steps()
+            .flat_map(|(step_ms, count)| (0..count).map(move |_| step_ms));
         let mut at_ms = self.first().unwrap_or_default();
         let later = steps.map(move |step_ms| {
             at_ms += step_ms;

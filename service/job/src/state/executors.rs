@@ -79,8 +79,9 @@ impl Scheduler {
             app: app.to_owned(),
             address: String::new(),
         };
-        let executors = self.executors.range(first..);
-        let executors = executors
+        let executors = self
+            .executors
+            .range(first..)
             .take_while(move |(executor, _)| executor.app == app && static_addresses.is_empty());
         let present = executors.filter(|(_, presence)| !presence.has_left);
         let registered = present.map(|(executor, _)| &*executor.address);
@@ -195,8 +196,10 @@ impl Scheduler {
 
     pub(super) fn expire_silent_executors(&mut self, output: &mut Output<Self>) {
         let now_ms = self.head.now_ms;
-        let expired = self.executors.iter();
-        let expired = expired.filter(|(_, presence)| self.expiry_ms(presence) <= now_ms);
+        let expired = self
+            .executors
+            .iter()
+            .filter(|(_, presence)| self.expiry_ms(presence) <= now_ms);
         let expired: Vec<Executor> = expired.map(|(executor, _)| executor.clone()).collect();
 
         for executor in expired {

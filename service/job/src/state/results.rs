@@ -272,8 +272,9 @@ impl Scheduler {
 
     /// Returns the IDs of a job's unfinished runs that `predicate` accepts.
     pub(super) fn open_runs_of(&self, job: i32, predicate: impl Fn(&Run) -> bool) -> Vec<u64> {
-        let runs = self.runs_of(job, 0);
-        let runs = runs.filter(|run| run.state.is_open() && predicate(run));
+        let runs = self
+            .runs_of(job, 0)
+            .filter(|run| run.state.is_open() && predicate(run));
         runs.map(|run| run.id).collect()
     }
 
@@ -296,8 +297,10 @@ impl Scheduler {
 
     /// Returns an unfinished run, and the other runs that its executor would stop with it.
     fn runs_killed_with(&self, id: u64) -> Result<Vec<u64>, Rejection> {
-        let run = self.run(id).filter(|run| run.state.is_open());
-        let run = run.ok_or(Rejection::NoRun(id))?;
+        let run = self
+            .run(id)
+            .filter(|run| run.state.is_open())
+            .ok_or(Rejection::NoRun(id))?;
         let is_accepted = |run: &Run| run.state == RunState::Running && !run.has_steps();
         let runs = self.open_runs_of(run.job, |other| {
             other.id == id

@@ -228,8 +228,10 @@ impl Scheduler {
     /// Returns the current dispatch data of a run, or `None` if it was already sent, has ended or
     /// was withdrawn.
     pub fn pending_dispatch(&self, run: u64) -> Option<RunDispatch> {
-        let run = self.runs.get(&run);
-        let run = run.filter(|run| run.state == RunState::Decided)?;
+        let run = self
+            .runs
+            .get(&run)
+            .filter(|run| run.state == RunState::Decided)?;
         build_dispatch(run, false)
     }
 
@@ -569,19 +571,28 @@ impl Service for Scheduler {
 
         let is_earlier =
             |planning: Option<u64>| planning.is_some_and(|planning_epoch| planning_epoch < epoch);
-        let jobs = self.jobs.pages().starting_at(start);
-        let jobs = jobs.take_while(|job| job.id.abs_diff(start) < CHUNK as u32);
-        let plans = jobs.filter(|job| is_earlier(job.rare_state().planning));
-        let plans = plans.map(|job| Effect::Plan(plan_request(job, self.head.now_ms)));
+        let jobs = self
+            .jobs
+            .pages()
+            .starting_at(start)
+            .take_while(|job| job.id.abs_diff(start) < CHUNK as u32);
+        let plans = jobs
+            .filter(|job| is_earlier(job.rare_state().planning))
+            .map(|job| Effect::Plan(plan_request(job, self.head.now_ms)));
         if chunk_index > 0 {
             return Some(plans.collect());
         }
 
-        let runs = self.runs.values();
-        let runs = runs.filter(|run| run.state.is_open() && run.epoch < epoch);
-        let alarms = self.head.alarms.values();
-        let alarms = alarms.filter(|alarm| alarm.epoch < epoch);
-        let alarms = alarms.map(|alarm| Effect::Alarm(Box::new(alarm.clone())));
+        let runs = self
+            .runs
+            .values()
+            .filter(|run| run.state.is_open() && run.epoch < epoch);
+        let alarms = self
+            .head
+            .alarms
+            .values()
+            .filter(|alarm| alarm.epoch < epoch)
+            .map(|alarm| Effect::Alarm(Box::new(alarm.clone())));
         let runs = runs.filter_map(|run| send_effect(run, true));
         Some(plans.chain(runs).chain(alarms).collect())
     }

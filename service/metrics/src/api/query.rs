@@ -101,8 +101,9 @@ impl Metrics {
             timeout,
             move |context| {
                 // Parsing a long query takes time, so it also runs on the blocking thread.
-                let query = parameters.parse_query();
-                let query = query.map_err(|error| QueryError::Invalid(error.message))?;
+                let query = parameters
+                    .parse_query()
+                    .map_err(|error| QueryError::Invalid(error.message))?;
                 let mut outcome = context.evaluate(&query, times)?;
 
                 let mut result_bytes = 0;

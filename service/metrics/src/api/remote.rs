@@ -47,8 +47,9 @@ fn build_request(
     let mut endpoint = remote.with_route(&format!("/api/v1/{route}"));
 
     let Some(name) = label else {
-        let request = endpoint.request(Method::POST);
-        let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let request = endpoint
+            .request(Method::POST)
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         return Ok((request, form.into()));
     };
 

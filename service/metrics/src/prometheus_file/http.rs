@@ -133,8 +133,11 @@ impl FileReader {
             ));
         }
 
-        let proxy = fields.get_text("proxy_url")?.filter(|url| !url.is_empty());
-        let proxy = proxy.map(Endpoint::parse_proxy).transpose();
+        let proxy = fields
+            .get_text("proxy_url")?
+            .filter(|url| !url.is_empty())
+            .map(Endpoint::parse_proxy)
+            .transpose();
 
         Ok(HttpSettings {
             authorization: self.read_authorization(fields)?,

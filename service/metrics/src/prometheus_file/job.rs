@@ -144,8 +144,10 @@ impl FileReader {
         defaults: &JobDefaults,
     ) -> ParseResult<ScrapeJob> {
         let fields = self.read_object(node, &keys::JOB)?;
-        let name = fields.get_text("job_name")?.filter(|name| !name.is_empty());
-        let name = name.ok_or_else(|| fields.error_at("job_name", "each job needs one"))?;
+        let name = fields
+            .get_text("job_name")?
+            .filter(|name| !name.is_empty())
+            .ok_or_else(|| fields.error_at("job_name", "each job needs one"))?;
 
         let scheme = fields
             .get_text("scheme")?

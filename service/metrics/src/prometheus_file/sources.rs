@@ -172,10 +172,11 @@ impl FileReader {
     fn read_http_source(&mut self, node: &Node) -> ParseResult<DiscoverySource> {
         let fields = self.read_object(node, &keys::HTTP_DISCOVERY)?;
         let url = fields.get_text("url")?.filter(|url| url.contains("://"));
-        let endpoint = url.and_then(|url| Endpoint::parse(url, "").ok());
-        let endpoint = endpoint.ok_or_else(|| {
-            fields.error_at("url", "expected a URL that begins with http:// or https://")
-        })?;
+        let endpoint = url
+            .and_then(|url| Endpoint::parse(url, "").ok())
+            .ok_or_else(|| {
+                fields.error_at("url", "expected a URL that begins with http:// or https://")
+            })?;
 
         let lookup = Lookup::Http(Box::new((endpoint, self.read_http_settings(&fields)?)));
         let interval_ms = read_interval_ms(&fields, "refresh_interval")?;

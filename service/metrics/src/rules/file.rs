@@ -101,8 +101,7 @@ fn validate_name(name: &str, line: u32) -> ParseResult<&str> {
 
 fn parse_templates(pairs: &BTreeMap<&str, &Entry>) -> ParseResult<BTreeMap<String, Template>> {
     let parse = |entry: &&Entry| {
-        let template = Template::parse(scalar_text(entry)?);
-        let template = template.map_err(|reason| {
+        let template = Template::parse(scalar_text(entry)?).map_err(|reason| {
             error_at_line(
                 entry.line,
                 format_args!("template of `{}`: {reason}", entry.key),

@@ -24,8 +24,7 @@ impl AlertSelector {
             .and_then(|rest| rest.strip_suffix('}'));
 
         // With a metric name, PromQL also accepts a selector that has only negative matchers.
-        let query = Query::parse(&format!("ALERTS{{{}}}", unbraced.unwrap_or(text)));
-        let query = query
+        let query = Query::parse(&format!("ALERTS{{{}}}", unbraced.unwrap_or(text)))
             .ok()
             .filter(Query::is_selector)
             .ok_or(InvalidSelector)?;

@@ -97,8 +97,10 @@ pub(super) async fn create_silence(metrics: Metrics, call: ApiRequest) -> Reply<
 }
 
 pub(super) async fn delete_silence(metrics: Metrics, call: ApiRequest) -> Reply<Revision> {
-    let id = call.path_parameter("id").parse();
-    let id = id.map_err(|_| ApiError::invalid("the ID of a silence is a number"))?;
+    let id = call
+        .path_parameter("id")
+        .parse()
+        .map_err(|_| ApiError::invalid("the ID of a silence is a number"))?;
     submit_change(&metrics, Command::DeleteSilence(id)).await
 }
 

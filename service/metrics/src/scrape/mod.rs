@@ -270,8 +270,9 @@ impl Metrics {
             let report = discovery.report();
             self.targets.lock().discovery = report;
 
-            let targets = selected.iter().chain(discovery.targets());
-            let targets = targets
+            let targets = selected
+                .iter()
+                .chain(discovery.targets())
                 .map(|target| (target.id(), target.clone()))
                 .collect();
             self.assign_targets(targets, &mut scrapers).await;

@@ -59,8 +59,8 @@ impl StaticTarget {
 /// `management` entries.
 fn page_location(instance: &RegisteredInstance, default_path: &str) -> (u16, String) {
     let metadata_value = |key| instance.metadata.get(key).map(String::as_str);
-    let port = metadata_value("prometheus.io/port").or(metadata_value("management.port"));
-    let port = port
+    let port = metadata_value("prometheus.io/port")
+        .or(metadata_value("management.port"))
         .and_then(|text| text.parse().ok())
         .unwrap_or(instance.port);
     if let Some(path) = metadata_value("prometheus.io/path") {

@@ -117,14 +117,16 @@ async fn list_topics(messages: MessageLog, call: ApiRequest) -> Reply<TopicList>
     let order = SortOrder::parse(&topic_query.sort, &SORT_FIELDS)?;
 
     list_from_all_logs(&messages, move |states| {
-        let matching_topics = states.iter().flat_map(Broker::topics);
-        let matching_topics = matching_topics.filter(|(name, topic)| {
-            let is_system = name.starts_with('%') || system_topics::is_system(topic);
-            topic_query.system.is_none_or(|system| system == is_system)
-                && !system_topics::is_unused(topic)
-                && query.matches(name)
-                && caller.may_read(&Scope::Topic(name))
-        });
+        let matching_topics = states
+            .iter()
+            .flat_map(Broker::topics)
+            .filter(|(name, topic)| {
+                let is_system = name.starts_with('%') || system_topics::is_system(topic);
+                topic_query.system.is_none_or(|system| system == is_system)
+                    && !system_topics::is_unused(topic)
+                    && query.matches(name)
+                    && caller.may_read(&Scope::Topic(name))
+            });
 
         let mut rows: Vec<Row<'_>> = matching_topics
             .map(|(_, topic)| {

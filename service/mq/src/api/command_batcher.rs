@@ -66,8 +66,10 @@ impl CommandBatcher {
 
     async fn submit_batch(self: Rc<Self>, batch: Batch<Broker, Waiter>) {
         let host = &self.messages.0.host;
-        let responses = host.submit_all_once(batch.commands, SUBMIT_TIMEOUT).await;
-        let mut responses = responses.map(Vec::into_iter);
+        let mut responses = host
+            .submit_all_once(batch.commands, SUBMIT_TIMEOUT)
+            .await
+            .map(Vec::into_iter);
         for (waiter, _) in batch.waiters {
             // The client may have disconnected.
             let _ = waiter.results.send(match &mut responses {

@@ -224,8 +224,9 @@ impl MessageLog {
         let retry_queue = state
             .topic(retries)
             .filter(|_| state.pops_retries(&pop.group));
-        let retry_queue = retry_queue.and_then(|topic| topic.queue(0));
-        let retry_queue = retry_queue.map(|queue| (retries, 0, queue));
+        let retry_queue = retry_queue
+            .and_then(|topic| topic.queue(0))
+            .map(|queue| (retries, 0, queue));
 
         let queues = topic
             .queues()

@@ -103,8 +103,10 @@ impl MessageLog {
             }
         }
 
-        let undecided = self.read_undecided(position).await?;
-        let undecided = undecided.ok_or(Rejection::NoHalf)?;
+        let undecided = self
+            .read_undecided(position)
+            .await?
+            .ok_or(Rejection::NoHalf)?;
         Ok(TransactionOrigin {
             producer_group: Some(producer_group_checksum(&undecided)),
             message_id: checksum(undecided.properties.unique_id()),
@@ -148,8 +150,10 @@ impl MessageLog {
 
         loop {
             // The message is read for each attempt, so that a waiting commit holds no body.
-            let undecided = self.read_undecided(position).await?;
-            let undecided = undecided.ok_or(Rejection::NoHalf)?;
+            let undecided = self
+                .read_undecided(position)
+                .await?
+                .ok_or(Rejection::NoHalf)?;
 
             // Storing the message again would create a deleted topic.
             let topic = undecided.message.topic.clone();

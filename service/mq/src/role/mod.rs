@@ -211,8 +211,12 @@ fn read_role(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let delay_levels =
         delay_levels.map_err(|error| ConfigError(format!("mq.delay_levels: {error}")))?;
 
-    let tier = table.tier.as_deref().map(str::parse).transpose();
-    let tier = tier.map_err(|error| ConfigError(format!("mq.tier: {error}")))?;
+    let tier = table
+        .tier
+        .as_deref()
+        .map(str::parse)
+        .transpose()
+        .map_err(|error| ConfigError(format!("mq.tier: {error}")))?;
 
     Ok(Box::new(QueueRole {
         federation: federation::parse_federation_settings(&table)?,
@@ -469,8 +473,8 @@ fn self_signed_tls() -> Result<ServerTls, RoleError> {
         ))
     };
 
-    let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
-    let generated = generated.map_err(|error| tls_error(&error))?;
+    let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])
+        .map_err(|error| tls_error(&error))?;
     let pem = Pem {
         chain: Some(generated.cert.pem().into_bytes()),
         key: Some(generated.signing_key.serialize_pem().into_bytes()),

@@ -123,8 +123,8 @@ impl SegmentFile {
             None => file.read_chunk(extent)?,
         };
 
-        let directory = serde_json::from_slice::<Directory>(&directory);
-        let directory = directory.map_err(|_| file.corruption_error("invalid directory"))?;
+        let directory = serde_json::from_slice::<Directory>(&directory)
+            .map_err(|_| file.corruption_error("invalid directory"))?;
         if directory.name != file.directory.name {
             return Err(file.corruption_error("it has the content of another segment"));
         }
@@ -218,8 +218,10 @@ impl SegmentFile {
         while found.len() < rows.len() {
             let row = rows.start + found.len() as u32;
             let count_before = found.len();
-            let page = self.load_chunk(table.page_extent::<R>(row / PAGE_ROWS), access)?;
-            let page = page.chunks_exact(R::BYTES).skip((row % PAGE_ROWS) as usize);
+            let chunk = self.load_chunk(table.page_extent::<R>(row / PAGE_ROWS), access)?;
+            let page = chunk
+                .chunks_exact(R::BYTES)
+                .skip((row % PAGE_ROWS) as usize);
             found.extend(page.take(rows.len() - count_before).map(R::read));
             if found.len() == count_before {
                 return Err(self.corruption_error("invalid index"));

@@ -49,8 +49,8 @@ impl SegmentStore {
             };
 
             let block = file.read_block(&placement, access)?;
-            let message = StoredMessage::read(&block, placement.offset_in_block as usize);
-            let message = message.ok_or_else(|| file.corruption_error("invalid message"))?;
+            let message = StoredMessage::read(&block, placement.offset_in_block as usize)
+                .ok_or_else(|| file.corruption_error("invalid message"))?;
             Ok(Some((placement.stored_ms, message)))
         })
     }

@@ -90,8 +90,10 @@ impl IndexReader<'_> {
     /// Searches the records in memory. It omits messages that were first stored in a segment,
     /// because the search of that segment finds them.
     fn search_unsealed(self, search: &KeySearch<'_>, before: Position) -> Vec<QueuedMessage> {
-        let keys = self.state.unsealed_keys();
-        let keys = keys.filter(|(checksum, _)| search.checksums.contains(checksum));
+        let keys = self
+            .state
+            .unsealed_keys()
+            .filter(|(checksum, _)| search.checksums.contains(checksum));
         let keyed: BTreeSet<_> = keys.map(|(_, position)| position).collect();
         let positions = Position::entry(self.state.last_sealed_index() + 1, 0)..before;
 

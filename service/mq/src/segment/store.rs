@@ -311,8 +311,8 @@ impl SegmentStore {
             let mut writer = SegmentWriter::new(segment.name(), selection, file);
             for placement in placements {
                 let block = old_file.read_block(&placement, Access::Blocking)?;
-                let part = part_at(&block, placement.offset_in_block as usize);
-                let part = part.ok_or_else(|| old_file.corruption_error("invalid message"))?;
+                let part = part_at(&block, placement.offset_in_block as usize)
+                    .ok_or_else(|| old_file.corruption_error("invalid message"))?;
                 writer.add_message(placement.position, placement.stored_ms, part)?;
             }
             writer.finish(segment.first)

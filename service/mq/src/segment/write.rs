@@ -45,8 +45,10 @@ impl<'a> RetainedSelection<'a> {
         let mut rows = Vec::with_capacity(count);
         for run in all_runs {
             let end = run.start + run.records.len() as u64;
-            let first = retained.queues.get(&(run.topic.clone(), run.queue));
-            let first = first.map_or(end, |first| (*first).clamp(run.start, end));
+            let first = retained
+                .queues
+                .get(&(run.topic.clone(), run.queue))
+                .map_or(end, |first| (*first).clamp(run.start, end));
             let (deleted, kept) = run.records.split_at((first - run.start) as usize);
 
             let row = records.len() as u32;

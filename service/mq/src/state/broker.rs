@@ -189,8 +189,11 @@ impl Broker {
     /// Returns a lower bound for the log entries in which retained messages were first stored. This
     /// scans the index.
     pub(super) fn oldest_origin(&self) -> Option<u64> {
-        let queues = self.topics.values().flat_map(|topic| &topic.queues);
-        let queues = queues.filter_map(Queue::oldest_entry_index);
+        let queues = self
+            .topics
+            .values()
+            .flat_map(|topic| &topic.queues)
+            .filter_map(Queue::oldest_entry_index);
         let timed = self.waiting.timed.values().map(|waiter| waiter.oldest);
         let halves = self.waiting.halves.values().map(|half| half.waiter.oldest);
         queues.chain(timed).chain(halves).min()
@@ -391,11 +394,17 @@ impl Service for Broker {
             return Some(LogTime(0));
         }
         let clock = &self.head.clock;
-        let timed = self.waiting.timed.first_key();
-        let timed = timed.map(|(due_ms, _)| clock.offset.log_time(*due_ms));
+        let timed = self
+            .waiting
+            .timed
+            .first_key()
+            .map(|(due_ms, _)| clock.offset.log_time(*due_ms));
         let timeout_offset = clock.timeout_offset.unwrap_or(clock.offset);
-        let check = self.waiting.checks.first_key();
-        let check = check.map(|(check_ms, _)| timeout_offset.log_time(*check_ms));
+        let check = self
+            .waiting
+            .checks
+            .first_key()
+            .map(|(check_ms, _)| timeout_offset.log_time(*check_ms));
         timed.into_iter().chain(check).min()
     }
 

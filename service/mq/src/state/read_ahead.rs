@@ -104,8 +104,10 @@ impl ConsumerProgress {
     pub fn upcoming_positions(&self, queue: &Queue, now_ms: u64) -> impl Iterator<Item = Position> {
         self.handed.iter().flat_map(move |pop_state| {
             let due = pop_state.due.first().filter(|(ms, _)| *ms <= now_ms);
-            let offsets = due.map(|(_, offset)| *offset).into_iter();
-            let offsets = offsets.chain([pop_state.next]);
+            let offsets = due
+                .map(|(_, offset)| *offset)
+                .into_iter()
+                .chain([pop_state.next]);
             offsets.filter_map(move |offset| Some(pop_state.record_at(queue, offset)?.place))
         })
     }

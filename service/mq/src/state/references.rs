@@ -34,8 +34,9 @@ impl Broker {
             .half_messages()
             .map(|(position, half)| (position, half.waiter.bytes));
         let queues = self.topics.values().flat_map(|topic| &topic.queues);
-        let queued = queues.flat_map(|queue| queue.unsealed_from(0));
-        let queued = queued.map(|(_, record)| (record.place, record.bytes));
+        let queued = queues
+            .flat_map(|queue| queue.unsealed_from(0))
+            .map(|(_, record)| (record.place, record.bytes));
 
         for (position, bytes) in timed.chain(halves).chain(queued) {
             if let Some(origin) = self.origin_of(position) {

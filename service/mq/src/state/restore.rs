@@ -58,8 +58,11 @@ impl Broker {
             .group(group)
             .and_then(|group| group.progress(topic, queue));
         let committed = progress.and_then(|progress| progress.offset);
-        let restored = self.head.restored_ends.as_ref();
-        let restored = restored.map(|ends| ends.get(&(topic.clone(), queue)).map_or(0, |end| *end));
+        let restored = self
+            .head
+            .restored_ends
+            .as_ref()
+            .map(|ends| ends.get(&(topic.clone(), queue)).map_or(0, |end| *end));
         let mut candidates = committed.into_iter().chain(restored);
         candidates.find(|offset| *offset <= end).unwrap_or(end)
     }

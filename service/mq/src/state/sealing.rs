@@ -259,8 +259,11 @@ impl Broker {
 
         // A segment file has its own index of keys.
         let end = Position::entry(through + 1, 0);
-        let unsealed = self.keys.unsealed_from(0).find(|(_, key)| key.place >= end);
-        let unsealed = unsealed.map_or(u64::MAX, |(offset, _)| offset);
+        let unsealed = self
+            .keys
+            .unsealed_from(0)
+            .find(|(_, key)| key.place >= end)
+            .map_or(u64::MAX, |(offset, _)| offset);
         self.keys.trim(unsealed, |_| {});
 
         let segment = Segment {

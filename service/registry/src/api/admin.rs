@@ -356,8 +356,11 @@ async fn set_push_switch(http: RegistryHttp, call: ApiRequest) -> Reply<PushSwit
 
 async fn list_offline_clients(http: RegistryHttp, call: ApiRequest) -> Reply<OfflineList> {
     let query = call.list_query()?;
-    let addresses = http.disabled_clients().client_off_address;
-    let addresses = addresses.into_iter().map(|ip| ip.to_string());
+    let addresses = http
+        .disabled_clients()
+        .client_off_address
+        .into_iter()
+        .map(|ip| ip.to_string());
     let page = query.page(addresses.filter(|ip| query.matches(ip)).collect());
     Ok(Json(OfflineList {
         offline: page.items,

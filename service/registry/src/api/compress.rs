@@ -63,8 +63,12 @@ impl AcceptedFormats {
             return Self::default();
         }
 
-        let names = subscriber.accept_encoding.as_deref().unwrap_or_default();
-        let mut names = names.split(',').map(str::trim);
+        let mut names = subscriber
+            .accept_encoding
+            .as_deref()
+            .unwrap_or_default()
+            .split(',')
+            .map(str::trim);
         Self {
             multi: subscriber.accept_multi,
             encoding: names.find_map(|name| {

@@ -34,10 +34,13 @@ impl RegistryContext {
             let pending = nodes.caller.request(&node, message.encode_to_vec().into());
             let context = self.clone();
             tokio::task::spawn_local(async move {
-                let response = pending.await.map_err(|error| error.to_string());
-                let response = response.and_then(|response| {
-                    NodesResponse::decode(response).map_err(|error| error.to_string())
-                });
+                let response =
+                    pending
+                        .await
+                        .map_err(|error| error.to_string())
+                        .and_then(|response| {
+                            NodesResponse::decode(response).map_err(|error| error.to_string())
+                        });
 
                 context.update_registry(|registry, now| match response {
                     Ok(response) => registry.handle_node_response(&node, response, now),

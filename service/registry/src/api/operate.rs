@@ -231,8 +231,11 @@ impl RegistryHttp {
         }
 
         let content = serde_json::to_vec(request)?;
-        let response = nodes.caller.request(node, content.into()).await;
-        let response = response.map_err(|error| NodeRequestError::Transport(error.to_string()))?;
+        let response = nodes
+            .caller
+            .request(node, content.into())
+            .await
+            .map_err(|error| NodeRequestError::Transport(error.to_string()))?;
         Ok(serde_json::from_slice(&response)?)
     }
 

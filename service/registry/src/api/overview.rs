@@ -43,8 +43,13 @@ pub(super) fn overview_routes() -> Router<RegistryHttp> {
 
 async fn get_slot_table(State(http): State<RegistryHttp>) -> Response {
     let nodes = http.node_names();
-    let sums = http.registry.run_locally(AdminRequest::SlotSums).await;
-    let sums = sums.as_array().cloned().unwrap_or_default();
+    let sums = http
+        .registry
+        .run_locally(AdminRequest::SlotSums)
+        .await
+        .as_array()
+        .cloned()
+        .unwrap_or_default();
     let slot = |(id, sum): (usize, Value)| json!({ "id": id, "nodes": nodes, "sum": sum });
     let slots: Vec<Value> = sums.into_iter().enumerate().map(slot).collect();
     data_response(json!({ "slotNum": slots.len(), "slots": slots }))
@@ -54,8 +59,11 @@ async fn get_slot_table(State(http): State<RegistryHttp>) -> Response {
 /// every slot.
 async fn get_slot_table_status(State(http): State<RegistryHttp>) -> Response {
     let result = http.run_on_all_nodes(AdminRequest::SlotSums).await;
-    let local_sums = result.first().and_then(|(_, result)| result.as_ref().ok());
-    let local_sums = local_sums.cloned().unwrap_or_default();
+    let local_sums = result
+        .first()
+        .and_then(|(_, result)| result.as_ref().ok())
+        .cloned()
+        .unwrap_or_default();
 
     let describe_node = |(node, result): &(String, Result<Value, String>)| {
         let differing_slots = |result: &Value| -> Vec<usize> {

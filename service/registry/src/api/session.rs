@@ -369,8 +369,11 @@ async fn list_data_info_ids_by_count(
         _ => 1,
     };
 
-    let counts = http.registration_counts().await.into_iter();
-    let counts = counts.map(|(name, counts)| (name, counts[index]));
+    let counts = http
+        .registration_counts()
+        .await
+        .into_iter()
+        .map(|(name, counts)| (name, counts[index]));
     let mut sorted: Vec<(String, usize)> = counts.filter(|(_, count)| *count > 0).collect();
     sorted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
 

@@ -178,8 +178,8 @@ impl RegistryHttp {
             let current = self.registry.settings().get(&name);
             let value =
                 compute_value(current.as_ref()).map_err(|error| conflict(error.to_string()))?;
-            let change = SettingChange::new(name.clone(), Some(value))?;
-            let change = change.if_version(current.map(|current| current.version));
+            let change = SettingChange::new(name.clone(), Some(value))?
+                .if_version(current.map(|current| current.version));
 
             let rejection = self.submit_change(change).await?;
             if rejection.is_empty() {
@@ -381,8 +381,10 @@ enum IpListError {
 ///
 /// The list is empty or contains an invalid address.
 fn parse_ips(text: &str) -> Result<BTreeSet<IpAddr>, IpListError> {
-    let ips = text.split([';', ',']).map(str::trim);
-    let ips = ips.filter(|ip| !ip.is_empty());
+    let ips = text
+        .split([';', ','])
+        .map(str::trim)
+        .filter(|ip| !ip.is_empty());
     let parsed = ips.map(|ip| {
         let address = ip.parse::<IpAddr>();
         address.map_err(|_| IpListError::InvalidAddress(ip.to_owned()))
@@ -516,7 +518,8 @@ async fn unblacklist_service(
 }
 
 async fn list_blacklisted_services(State(http): State<RegistryHttp>) -> Response {
-    let names = http.control_value(Control::Services);
-    let names = names.and_then(|names| serde_json::from_str::<ServiceNames>(&names).ok());
+    let names = http
+        .control_value(Control::Services)
+        .and_then(|names| serde_json::from_str::<ServiceNames>(&names).ok());
     data_response(names)
 }

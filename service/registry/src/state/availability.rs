@@ -40,8 +40,11 @@ impl Registry {
         let is_routed = self.routed_addresses(&service.name);
         let available = service.visible_instances().filter(move |(id, copy)| {
             let mut copies = service.publishers[*id].iter();
-            let items = copy.data.items().flatten();
-            let mut items = items.map(|data| service.edits.apply(data, self.controls.offline()));
+            let mut items = copy
+                .data
+                .items()
+                .flatten()
+                .map(|data| service.edits.apply(data, self.controls.offline()));
             copies.any(|copy| copy.owner != Owner::Held)
                 && items.any(|data| {
                     let instance = ListedInstance::parse(&service.name, id, &copy.cell, &data);

@@ -47,11 +47,13 @@ pub fn split_instance_data(
 ) -> (&str, impl Iterator<Item = (&str, Option<&str>)> + Clone) {
     let (head, query) = data.split_once('?').unwrap_or((data, ""));
     let address = head.split_once("://").map_or(head, |(_, rest)| rest);
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    let pairs = pairs.map(|pair| match pair.split_once('=') {
-        Some((name, value)) => (name, Some(value)),
-        None => (pair, None),
-    });
+    let pairs = query
+        .split('&')
+        .filter(|pair| !pair.is_empty())
+        .map(|pair| match pair.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (pair, None),
+        });
     (address.trim_end_matches('/'), pairs)
 }
 

@@ -93,8 +93,9 @@ impl InstanceCopy {
             RegistId::Text(text) => sum.with(text.as_bytes()),
         };
         let (version, timestamp) = self.edition;
-        let sum = sum.with(&version.to_le_bytes());
-        let sum = sum.with(&timestamp.to_le_bytes());
+        let sum = sum
+            .with(&version.to_le_bytes())
+            .with(&timestamp.to_le_bytes());
         sum.with(self.cell.as_bytes())
             .with(self.data.bytes())
             .finish()

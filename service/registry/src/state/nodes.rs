@@ -392,8 +392,11 @@ impl Registry {
             id != OWN && (is_unresponsive || self.origins.is_superseded(&origin.incarnation()))
         };
 
-        let copies = self.services[service].publishers.get(id);
-        let copies = copies.into_iter().flatten();
+        let copies = self.services[service]
+            .publishers
+            .get(id)
+            .into_iter()
+            .flatten();
         let old = copies.filter(|copy| copy.edition <= edition && is_stale(copy.origin));
         old.map(|copy| copy.origin).collect()
     }
@@ -634,8 +637,10 @@ impl Registry {
     /// Replaces this node's copy of an origin's slot with the received one, unless the local copy
     /// is newer.
     fn apply_slot(&mut self, slot: &SlotCopy, services: &[ServiceId], now: Now) {
-        let origin = slot.origin.as_ref();
-        let origin = origin.and_then(|origin| self.origins.find(origin));
+        let origin = slot
+            .origin
+            .as_ref()
+            .and_then(|origin| self.origins.find(origin));
         let (Some(origin), Ok(slot_index)) = (origin, u8::try_from(slot.slot)) else {
             return;
         };
@@ -735,11 +740,12 @@ impl Registry {
 
             // A digest has a change number and a checksum for each of the 256 slots.
             let remote = digest.numbers.iter().zip(&digest.sums);
-            let slots = (0_u8..=u8::MAX).zip(remote);
-            let slots = slots.filter(|(slot, (number, sum))| {
-                **number >= origin_state.complete_up_to(*slot)
-                    && **sum != origin_state.sums[usize::from(*slot)]
-            });
+            let slots = (0_u8..=u8::MAX)
+                .zip(remote)
+                .filter(|(slot, (number, sum))| {
+                    **number >= origin_state.complete_up_to(*slot)
+                        && **sum != origin_state.sums[usize::from(*slot)]
+                });
             let slots: Vec<u32> = slots.map(|(slot, _)| u32::from(slot)).collect();
             if !slots.is_empty() {
                 requests.push(SlotRequest {

@@ -476,8 +476,10 @@ impl Registry {
         entry: (ServiceId, RegistId),
         select_set: fn(&mut Connection) -> &mut BTreeSet<(ServiceId, RegistId)>,
     ) -> Result<(), Rejection> {
-        let client = self.connections.get_mut(&connection);
-        let client = client.ok_or(Rejection::NoConnection)?;
+        let client = self
+            .connections
+            .get_mut(&connection)
+            .ok_or(Rejection::NoConnection)?;
 
         let limit = self.config.registrations_max;
         if client.registration_count() >= limit && !select_set(client).contains(&entry) {

@@ -116,8 +116,9 @@ impl Registry {
         let more = matching.len() > limit;
         matching.truncate(limit);
 
-        let views = matching.into_iter();
-        let views = views.map(|(name, id)| self.service_view(name, id, now));
+        let views = matching
+            .into_iter()
+            .map(|(name, id)| self.service_view(name, id, now));
         (views.collect(), more)
     }
 
@@ -245,12 +246,16 @@ impl Registry {
             }
         };
 
-        let subscribers = service.subscribers.iter();
-        let subscribers = subscribers.map(|((connection, id), subscriber)| {
-            view(*connection, id, subscriber.scope.name(), &subscriber.cell)
-        });
-        let watchers = service.watchers.iter();
-        let watchers = watchers.map(|(connection, id)| view(*connection, id, "config", ""));
+        let subscribers = service
+            .subscribers
+            .iter()
+            .map(|((connection, id), subscriber)| {
+                view(*connection, id, subscriber.scope.name(), &subscriber.cell)
+            });
+        let watchers = service
+            .watchers
+            .iter()
+            .map(|(connection, id)| view(*connection, id, "config", ""));
         subscribers.chain(watchers).collect()
     }
 
@@ -289,8 +294,7 @@ impl Registry {
             publishers: client.publishers.iter().map(describe).collect(),
             subscribers: client.subscribers.iter().map(describe).collect(),
         };
-        let matching = self.connections.values();
-        let matching = matching.filter(|client| {
+        let matching = self.connections.values().filter(|client| {
             client
                 .address
                 .is_some_and(|address| addresses.contains(&address))

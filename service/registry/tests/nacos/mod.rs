@@ -183,8 +183,9 @@ impl TestNode {
     /// Sends `METHOD PATH` as Nacos' Java client, and returns the status and body.
     async fn send(&self, request: &str) -> (u16, Value) {
         let (method, path) = request.split_once(' ').unwrap();
-        let request = HttpRequest::builder().method(method).uri(path);
-        let request = request
+        let request = HttpRequest::builder()
+            .method(method)
+            .uri(path)
             .header("user-agent", "Nacos-Java-Client:v1.4.6")
             .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))))
             .extension(Principal::unrestricted());

@@ -45,8 +45,10 @@ pub(super) fn possible_exceptions(
         let classes = named_in_rules
             .into_iter()
             .filter(|class| is_application_class(class));
-        let thrown = [UNNAMED_CLASS].into_iter().chain(classes);
-        let thrown = thrown.map(|class| Exception::business(class, ""));
+        let thrown = [UNNAMED_CLASS]
+            .into_iter()
+            .chain(classes)
+            .map(|class| Exception::business(class, ""));
         return thrown
             .map(|exception| possible_exception(exception, Effect::Rejected, REJECTS_CALL))
             .collect();

@@ -156,7 +156,10 @@ fn states_with_rounded_input(definition: &str) -> Vec<String> {
     let rounded: Value = serde_json::from_str(definition).unwrap_or_default();
     let exact = diwan_wire_java::parse_exact_json(definition.as_bytes()).unwrap_or_default();
 
-    let states = rounded["States"].as_object().into_iter().flatten();
-    let states = states.filter(|(name, state)| state["Input"] != exact["States"][name]["Input"]);
+    let states = rounded["States"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(name, state)| state["Input"] != exact["States"][name]["Input"]);
     states.map(|(name, _)| name.clone()).collect()
 }

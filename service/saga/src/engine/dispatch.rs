@@ -239,8 +239,11 @@ impl Sagas {
     }
 
     fn root_saga_key(&self, id: &str) -> Result<SagaKey, Refused> {
-        let key = self.by_id.get(id).copied();
-        let key = key.ok_or_else(|| Refused::NoSuchSaga(id.into()))?;
+        let key = self
+            .by_id
+            .get(id)
+            .copied()
+            .ok_or_else(|| Refused::NoSuchSaga(id.into()))?;
         match self.slots.get(key).and_then(|saga| saga.active()?.parent) {
             Some((parent, _)) => {
                 let parent = self.saga(parent).map(|parent| parent.id.to_string());

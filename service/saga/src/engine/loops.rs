@@ -196,8 +196,10 @@ impl Step<'_> {
                 .members
                 .iter()
                 .map(|member| {
-                    let output = self.saga.records[member.record as usize].output.as_ref();
-                    let output = output.unwrap_or(&no_output);
+                    let output = self.saga.records[member.record as usize]
+                        .output
+                        .as_ref()
+                        .unwrap_or(&no_output);
                     // The output expressions may fail for an element that has no result.
                     let assignments = evaluate_outputs(&task.output, output, &self.saga.id, &mut 0)
                         .unwrap_or_default();

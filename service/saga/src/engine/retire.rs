@@ -118,8 +118,10 @@ impl Sagas {
             }
         }
 
-        let business_key = sagas[0].business_key.clone();
-        let business_key = business_key.map(|key| (Arc::clone(&sagas[0].tenant), key));
+        let business_key = sagas[0]
+            .business_key
+            .clone()
+            .map(|key| (Arc::clone(&sagas[0].tenant), key));
         if let Some(key) = business_key
             .as_ref()
             .filter(|key| self.by_business_key.contains_key(key))

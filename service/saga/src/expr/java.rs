@@ -471,8 +471,9 @@ impl Decimal {
     /// and is rounded half to even.
     pub fn divided(self, by: Self) -> Option<Self> {
         let scale = self.scale.max(by.scale);
-        let left = self.digits_at_scale(scale)?;
-        let left = left.checked_mul(10_i128.checked_pow(scale)?)?;
+        let left = self
+            .digits_at_scale(scale)?
+            .checked_mul(10_i128.checked_pow(scale)?)?;
         let by = by.digits_at_scale(scale)?;
         let quotient = left.checked_div(by)?;
         let rest = left.checked_rem(by)?;

@@ -101,8 +101,11 @@ impl Failure {
             Self::Timeout,
             Self::Broken,
         ];
-        let statuses = STATUS_CLASSES.into_iter().map(|(status, _)| status);
-        let statuses = statuses.chain(OTHER_STATUSES).map(Self::Status);
+        let statuses = STATUS_CLASSES
+            .into_iter()
+            .map(|(status, _)| status)
+            .chain(OTHER_STATUSES)
+            .map(Self::Status);
 
         let statuses = statuses.filter(move |_| binding == Binding::Http);
         common.into_iter().chain(statuses)

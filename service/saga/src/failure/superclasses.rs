@@ -73,8 +73,9 @@ pub struct Superclasses(BTreeMap<String, String>);
 impl Superclasses {
     /// Creates the table from pairs of a class and its superclass.
     pub fn new<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
-        let pairs = pairs.into_iter();
-        let pairs = pairs.map(|(class, parent)| (class.to_owned(), parent.to_owned()));
+        let pairs = pairs
+            .into_iter()
+            .map(|(class, parent)| (class.to_owned(), parent.to_owned()));
         Self(pairs.collect())
     }
 

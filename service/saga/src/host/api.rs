@@ -172,10 +172,15 @@ fn parse_with_variables<T: DeserializeOwned>(hosts: &Hosts, body: &[u8]) -> serd
 
 /// Parses the body like axum's `Json` extractor, whose statuses 415 and 422 are released.
 fn parse_start_request(hosts: &Hosts, call: &ApiRequest) -> Result<StartSaga, ApiError> {
-    let content_type = call.headers().get(header::CONTENT_TYPE);
-    let content_type = content_type.and_then(|value| value.to_str().ok());
-    let media_type = content_type.and_then(|value| value.split(';').next());
-    let media_type = media_type.unwrap_or_default().trim().to_ascii_lowercase();
+    let content_type = call
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok());
+    let media_type = content_type
+        .and_then(|value| value.split(';').next())
+        .unwrap_or_default()
+        .trim()
+        .to_ascii_lowercase();
     let subtype = media_type.strip_prefix("application/");
 
     if !subtype.is_some_and(|subtype| subtype == "json" || subtype.ends_with("+json")) {

@@ -102,8 +102,10 @@ impl Hosts {
         // Every log has all definitions.
         while let Some(first) = self.iter().next() {
             let sagas = first.shared().lock();
-            let after = latest.keys().next_back();
-            let after = after.map(|(tenant, name)| (&**tenant, &**name));
+            let after = latest
+                .keys()
+                .next_back()
+                .map(|(tenant, name)| (&**tenant, &**name));
             let chunk: Vec<_> = sagas
                 .latest_machines(after)
                 .take(MACHINES_PER_LOCK)

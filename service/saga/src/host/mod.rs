@@ -329,8 +329,9 @@ impl Host {
         let Some(archive) = self.shared.archive().cloned() else {
             return Ok(None);
         };
-        let result = tokio::task::spawn_blocking(move || query(&archive)).await;
-        let result = result.map_err(|error| HostError::Archive(error.to_string()))?;
+        let result = tokio::task::spawn_blocking(move || query(&archive))
+            .await
+            .map_err(|error| HostError::Archive(error.to_string()))?;
         result
             .map(Some)
             .map_err(|error| HostError::Archive(error.to_string()))

@@ -67,8 +67,10 @@ impl StoredChecks {
                 let digests = checked.family.iter().map(|machine| machine.digest);
                 digests.eq(family.iter().map(|machine| machine.digest))
             };
-            let checked = earlier.remove(&version).filter(is_current);
-            let checked = checked.unwrap_or_else(|| self.check_family(&key, family));
+            let checked = earlier
+                .remove(&version)
+                .filter(is_current)
+                .unwrap_or_else(|| self.check_family(&key, family));
 
             for error in &checked.errors {
                 rejected
@@ -101,8 +103,10 @@ impl StoredChecks {
             latest.retain(|(owner, _), _| owner == tenant);
             latest.insert((tenant.clone(), name.clone()), Arc::new(machine));
 
-            let families = latest.values().map(|root| family_of(tenant, root, &latest));
-            let families = families.filter(|family| family.iter().any(|other| other.name == name));
+            let families = latest
+                .values()
+                .map(|root| family_of(tenant, root, &latest))
+                .filter(|family| family.iter().any(|other| other.name == name));
             relatives.extend(families.flatten().map(|other| (other.name.clone(), other)));
             relatives.remove(&name);
         }

@@ -157,8 +157,11 @@ impl Summary {
             .rev()
             .find_map(|record| record.exception.as_deref());
         let retried = saga.retried_calls().next();
-        let last_error = retried.as_ref().map(|call| call.thrown);
-        let last_error = last_error.or(saga.exception.as_deref()).or(thrown);
+        let last_error = retried
+            .as_ref()
+            .map(|call| call.thrown)
+            .or(saga.exception.as_deref())
+            .or(thrown);
         let rejection = saga
             .recovery
             .as_ref()

@@ -85,8 +85,9 @@ impl<'a> Expansion<'a> {
         states: &'a Map<String, Value>,
     ) -> Result<Value, Rejection> {
         let path = Path::root().key("States").key(name);
-        let branches = JsonObject::from_value(state, path.clone())?.string_list("Branches")?;
-        let branches = branches.unwrap_or_default();
+        let branches = JsonObject::from_value(state, path.clone())?
+            .string_list("Branches")?
+            .unwrap_or_default();
         let join = format!("_join_of_{name}");
         let mut names = Vec::new();
 

@@ -53,10 +53,10 @@ pub(super) fn parse_lenient_json(text: &str) -> Result<(Value, Option<String>), 
         Err(error) => {
             let line = strict.json.split_inclusive('\n').take(error.line() - 1);
             let offset = line.map(str::len).sum::<usize>() + error.column();
-            let message = error.to_string();
-            let message = message
+            let full_message = error.to_string();
+            let message = full_message
                 .rsplit_once(" at line ")
-                .map_or(&*message, |(message, _)| message);
+                .map_or(&*full_message, |(message, _)| message);
             Err((
                 strict.source_offset(offset.saturating_sub(1)),
                 message.to_owned(),

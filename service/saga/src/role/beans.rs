@@ -72,11 +72,13 @@ impl BeanResolver {
     /// Finds the single registered service whose interface name ends with the bean's name.
     pub(crate) async fn find_service(&self, name: &str) -> Result<String, BeanError> {
         let bean = || name.to_owned();
-        let services = self.registered_services().await;
-        let services = services.map_err(|reason| BeanError::Registry {
-            bean: bean(),
-            reason,
-        })?;
+        let services = self
+            .registered_services()
+            .await
+            .map_err(|reason| BeanError::Registry {
+                bean: bean(),
+                reason,
+            })?;
 
         match services_matching_bean(name, &services).as_slice() {
             [service] => Ok((*service).clone()),

@@ -192,8 +192,9 @@ mod tests {
                 tasks.spawn_local_on(call, &local);
             }
 
-            let succeeded = local.run_until(tasks.join_all()).await;
-            let succeeded = succeeded
+            let succeeded = local
+                .run_until(tasks.join_all())
+                .await
                 .into_iter()
                 .filter(|is_success| *is_success)
                 .count();

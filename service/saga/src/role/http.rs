@@ -53,8 +53,7 @@ pub(super) fn call_headers(call: &Call, context: &CallContext<'_>) -> Result<Hea
             .map(|key| (COMPENSATES.to_owned(), key)),
     );
 
-    let defined = context.headers();
-    let defined = defined.map_err(|(name, error)| HeaderError {
+    let defined = context.headers().map_err(|(name, error)| HeaderError {
         name: name.to_owned(),
         reason: error.to_string(),
     })?;
@@ -75,8 +74,9 @@ impl SecretHeaders {
     pub(super) fn read(path: Option<&Path>) -> Result<Self, ConfigError> {
         let text = read_optional_secret_text("saga.headers_file", path)?;
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-        let lines = (1..).zip(lines);
-        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let lines = (1..)
+            .zip(lines)
+            .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
 
         let headers = lines.map(|(number, line)| {
             parse_line(line).ok_or_else(|| {
@@ -130,8 +130,7 @@ impl ParticipantTls {
             (None, None) => Ok(Self(None)),
             (Some(ca), identity_part) if identity_part.is_some() == identity.is_some() => {
                 // Each participant gets a copy with its own name.
-                let tls = ClientTls::from_files(ca, "localhost", identity);
-                let tls = tls.map_err(|error| ConfigError(format!("saga.participant_ca: {error}")))?;
+                let tls = ClientTls::from_files(ca, "localhost", identity).map_err(|error| ConfigError(format!("saga.participant_ca: {error}")))?;
                 Ok(Self(Some(tls)))
             }
             _ => Err(ConfigError(

@@ -189,8 +189,8 @@ impl Role for SagaRole {
             .types_file
             .as_deref()
             .map(diwan_app_generic::read_types);
-        let types = types.transpose();
         let types = types
+            .transpose()
             .map_err(|error| RoleError::io("saga.types_file")(std::io::Error::other(error)))?;
 
         let config = engine::Config {

@@ -147,8 +147,10 @@ async fn list_operations(observe: TraceService, call: ApiRequest) -> Result<Resp
     let query = call.list_query()?.with_limit_bounds(1_000, usize::MAX);
     let OperationQuery { service } = call.query()?;
     let (mut matching, gaps) = observe.operations().await;
-    let services = BTreeSet::from_iter(matching.iter().map(|operation| &operation.service));
-    let services = services.into_iter().cloned().collect();
+    let services = BTreeSet::from_iter(matching.iter().map(|operation| &operation.service))
+        .into_iter()
+        .cloned()
+        .collect();
 
     matching.retain(|operation| {
         service
@@ -428,8 +430,8 @@ async fn get_trace(observe: TraceService, call: ApiRequest) -> Result<Response, 
         .await
         .map_err(to_api_error)?;
     if loaded.traces.is_empty() {
-        let error = ApiError::not_found(loaded.gaps.qualify_not_found("trace not found"));
-        let error = error.with_missing_object("trace", to_hex(&id));
+        let error = ApiError::not_found(loaded.gaps.qualify_not_found("trace not found"))
+            .with_missing_object("trace", to_hex(&id));
         return Ok(loaded.gaps.add_header(error.into_response()));
     }
     let write = move |trace, out: &mut _| write_trace(trace, observe.log_url.as_deref(), out);

@@ -216,8 +216,8 @@ fn parse_comparison_call(
     match (op.as_str(), args.next(), args.next(), args.next()) {
         ("exists", Some(operand), None, None) => parse_reference(operand, &op)?.exists_filter(),
         ("regex", Some(operand), Some(Expression::Scalar(pattern)), None) => {
-            let pattern = pattern.value.try_into();
-            let pattern = pattern.map_err(|reason: String| {
+            let parsed = pattern.value.try_into();
+            let pattern = parsed.map_err(|reason: String| {
                 invalid_filter(format_args!(
                     "operator \"regex\" takes a pattern in RE2 syntax: {reason}"
                 ))

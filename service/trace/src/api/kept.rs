@@ -252,8 +252,11 @@ impl KeptTracesState {
         };
 
         let new_count = (self.last - after).min(self.ids.len() as u64) as usize;
-        let ids = self.ids.iter().skip(self.ids.len() - new_count);
-        let ids = ids.filter(|(_, is_local)| *is_local || !only_local);
+        let ids = self
+            .ids
+            .iter()
+            .skip(self.ids.len() - new_count)
+            .filter(|(_, is_local)| *is_local || !only_local);
         KeptResponse {
             kept: ids.map(|(id, _)| to_hex(id)).collect(),
             last: self.last,

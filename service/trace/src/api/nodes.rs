@@ -175,8 +175,10 @@ impl ResultGaps {
         });
 
         let corrupt = [("corrupt blocks on disk,".to_owned(), status.damaged)];
-        let lost = applications.chain(stores).chain(corrupt);
-        let lost = lost.filter(|(_, count)| *count > 0);
+        let lost = applications
+            .chain(stores)
+            .chain(corrupt)
+            .filter(|(_, count)| *count > 0);
         self.lost = lost
             .map(|(label, count)| format!("{label} {count}"))
             .collect();

@@ -210,8 +210,7 @@ impl Config {
         let description = format!("trace store in {}", directory.display());
         let opening = tokio::task::spawn_blocking(move || SpanStore::open(directory, retention));
         let store = opening.await.map_err(io::Error::other).flatten();
-        let observe = TraceService::new(store.map_err(RoleError::io(description))?);
-        let observe = observe
+        let observe = TraceService::new(store.map_err(RoleError::io(description))?)
             .with_metrics(node.metrics.clone())
             .with_log_url(self.log_url.as_deref());
         let observe = connect_to_peers(self.enable_forwarding(observe, &node)?, &node);

@@ -393,8 +393,9 @@ impl BlockColumns {
         for ((resource, name, kind), (spans, weight)) in by_index {
             let resource = self.resources.get(resource as usize);
             let service = resource.map_or("", Resource::service);
-            let count = operations.entry((service, self.text_at(name), kind));
-            let count = count.or_default();
+            let count = operations
+                .entry((service, self.text_at(name), kind))
+                .or_default();
             *count = (count.0 + spans, count.1 + weight);
         }
 

@@ -242,8 +242,11 @@ impl SpanFilter {
             Self::Duration(range) => PreparedFilter::Duration(*range),
             Self::Attribute(key, level, test) => prepare_attribute(columns, key, *level, test),
             Self::Field(SpanField::Service, test) => {
-                let services = columns.resources.iter().map(|one| one.service());
-                let services = services.map(|name| test.accepts_text(name));
+                let services = columns
+                    .resources
+                    .iter()
+                    .map(|one| one.service())
+                    .map(|name| test.accepts_text(name));
                 PreparedFilter::Attribute(Vec::new(), services.collect())
             }
             Self::Field(SpanField::Name, test) => {
@@ -255,8 +258,10 @@ impl SpanFilter {
                     }
                 }
 
-                let names = is_name.iter().zip(&columns.texts);
-                let names = names.map(|(is_name, text)| *is_name && test.accepts_text(text));
+                let names = is_name
+                    .iter()
+                    .zip(&columns.texts)
+                    .map(|(is_name, text)| *is_name && test.accepts_text(text));
                 PreparedFilter::Name(names.collect())
             }
             Self::Field(SpanField::Scope, test) => {

@@ -432,8 +432,10 @@ impl Handle {
         &self,
         operate: Operate,
     ) -> Result<Option<&'static str>, ApiError> {
-        let result = self.submit_to_leader(Kind::Operate(operate.clone())).await;
-        let result = result.map_err(ApiError::unavailable)?;
+        let result = self
+            .submit_to_leader(Kind::Operate(operate.clone()))
+            .await
+            .map_err(ApiError::unavailable)?;
         if let Some(reason) = result.refused {
             return Err(ApiError::new(ErrorCode::Conflict, reason));
         }

@@ -179,8 +179,9 @@ async fn watch_leader(
     State(console): State<Console>,
     Form(terms): Form<HashMap<String, String>>,
 ) -> StatusCode {
-    let timeout = terms.get("timeout").and_then(|ms| ms.parse().ok());
-    let timeout = timeout
+    let timeout = terms
+        .get("timeout")
+        .and_then(|ms| ms.parse().ok())
         .map_or(WATCH_TIMEOUT, Duration::from_millis)
         .min(WATCH_TIMEOUT);
 
@@ -264,9 +265,11 @@ async fn query_sessions(
 
     let size = query.page_size.clamp(1, 1_000);
     let from = query.page_num.saturating_sub(1).saturating_mul(size);
-    let items = ids.iter().skip(from).take(size);
-    let items = items.filter_map(|id| state.global(*id));
-    let items = items
+    let items = ids
+        .iter()
+        .skip(from)
+        .take(size)
+        .filter_map(|id| state.global(*id))
         .map(|global| session_json(global, query.with_branch))
         .collect();
 
@@ -337,8 +340,10 @@ async fn query_locks(State(console): State<Console>, Query(query): Query<LocksQu
 
     for lock in state.locks() {
         let (table, key) = lock.row.split_once(':').unwrap_or((&lock.row, ""));
-        let xid = state.global(lock.transaction).map(Global::xid);
-        let xid = xid.unwrap_or_default();
+        let xid = state
+            .global(lock.transaction)
+            .map(Global::xid)
+            .unwrap_or_default();
         let is_match = (query.xid.is_empty() || query.xid == xid)
             && (query.table_name.is_empty() || query.table_name == table)
             && lock.resource.contains(&query.resource_id);
@@ -525,8 +530,8 @@ async fn apply_decision(
     match console.handle.submit_decision(operate).await {
         Ok(status) => success_response(status),
         Err(error) => {
-            let status = StatusCode::from_u16(error.status);
-            let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            let status =
+                StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             error_response(status, status.as_str(), error.message)
         }
     }

@@ -385,9 +385,10 @@ fn to_seata_response(response_kind: ResponseKind, result: &CommandResult, label:
         code: code.and_then(ExceptionCode::from_byte).unwrap_or_default(),
     };
 
-    let status = u8::try_from(result.status).ok();
-    let status = status.and_then(GlobalStatus::from_byte);
-    let status = status.unwrap_or(GlobalStatus::UnKnown);
+    let status = u8::try_from(result.status)
+        .ok()
+        .and_then(GlobalStatus::from_byte)
+        .unwrap_or(GlobalStatus::UnKnown);
     let succeeded = outcome.failure.is_none();
 
     match response_kind {

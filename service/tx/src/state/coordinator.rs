@@ -578,8 +578,10 @@ impl Coordinator {
     }
 
     fn tick(&mut self) {
-        let due = self.due.iter();
-        let due = due.take_while(|(due_us, _)| *due_us <= self.now_us);
+        let due = self
+            .due
+            .iter()
+            .take_while(|(due_us, _)| *due_us <= self.now_us);
         let due: Vec<i64> = due
             .take(TRANSACTIONS_PER_TICK_MAX)
             .map(|(_, id)| *id)

@@ -41,8 +41,9 @@ impl FrozenTransactions {
     pub fn locks(&self) -> impl Iterator<Item = LockView> {
         self.globals().flat_map(|global| {
             let mut seen = HashSet::new();
-            let branch_rows = global.branches.iter();
-            let branch_rows = branch_rows
+            let branch_rows = global
+                .branches
+                .iter()
                 .flat_map(|branch| parse_rows(&branch.lock_key).map(move |row| (branch, row)));
             let first_owners =
                 branch_rows.filter(move |&(branch, row)| seen.insert((&*branch.resource, row)));
@@ -78,8 +79,10 @@ impl FrozenTransactions {
             if global.saga_call == CALL_IN_FLIGHT {
                 calls.push(saga_call(global, commit));
             }
-            let called = global.branches.iter();
-            let called = called.filter(|branch| branch.call == CALL_IN_FLIGHT);
+            let called = global
+                .branches
+                .iter()
+                .filter(|branch| branch.call == CALL_IN_FLIGHT);
             calls.extend(called.map(|branch| branch_call(global, branch, commit)));
         }
         calls

@@ -31,8 +31,7 @@ pub(super) struct Locks {
 /// Iterates over the rows of a lock key, `table:key,key;table:key`. It stops at the first malformed
 /// part, which [`normalize_lock_key`] prevents.
 pub(crate) fn parse_rows(lock_key: &str) -> impl Iterator<Item = (&str, &str)> {
-    let tables = lock_key.split(';');
-    let tables = tables.map_while(|table| table.split_once(':'));
+    let tables = lock_key.split(';').map_while(|table| table.split_once(':'));
     tables.flat_map(|(table, keys)| {
         let keys = keys.split(',').filter(|key| !key.trim().is_empty());
         keys.map(move |key| (table, key))

@@ -207,8 +207,10 @@ impl Coordinator {
     /// Applies the result of a phase-two call.
     pub(super) fn on_call_ended(&mut self, ended: &Ended) {
         let id = ended.transaction;
-        let status = ended.status.and_then(|status| u8::try_from(status).ok());
-        let status = status.and_then(BranchStatus::from_byte);
+        let status = ended
+            .status
+            .and_then(|status| u8::try_from(status).ok())
+            .and_then(BranchStatus::from_byte);
         let now_us = self.now_us;
         let Some(global) = self.globals.get_mut(&id).map(Arc::make_mut) else {
             return;
@@ -413,8 +415,10 @@ fn begin_round(global: &mut Global) {
 
 fn next_round_step(global: &Global, commit: bool, requires_confirmation: bool) -> RoundStep {
     // A branch that an operator has stopped does not block the others.
-    let active_branches = global.branches.iter();
-    let active_branches = active_branches.filter(|branch| branch.status != BranchStatus::StopRetry);
+    let active_branches = global
+        .branches
+        .iter()
+        .filter(|branch| branch.status != BranchStatus::StopRetry);
     let has_call_state = |call| active_branches.clone().any(|branch| branch.call == call);
     // Nothing can depend on the changes of an XA branch, which no other branch has seen.
     let blocks_older_branches = |branch: &Branch| {

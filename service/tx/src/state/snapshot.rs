@@ -105,8 +105,8 @@ fn read_framed<M: Message + Default>(input: &mut dyn Read) -> io::Result<M> {
         }
     }
 
-    let length = prost::decode_length_delimiter(&prefix[..]);
-    let length = length.map_err(|error| invalid_data(&error.to_string()))?;
+    let length = prost::decode_length_delimiter(&prefix[..])
+        .map_err(|error| invalid_data(&error.to_string()))?;
     if length > GLOBAL_BYTES_MAX {
         return Err(invalid_data(
             "corrupt coordinator snapshot: a transaction is larger than 1 GiB",

@@ -105,13 +105,14 @@ impl LogStoreModel {
 
             Request::Read { from, bytes_max } => {
                 let mut bytes = 0;
-                let blocks = (from..u64::MAX).map_while(|number| self.blocks.get(&number));
-                let blocks = blocks.take_while(|block| {
-                    // The first block is returned even if it exceeds the limit.
-                    let first = bytes == 0;
-                    bytes += block.len();
-                    first || bytes <= bytes_max
-                });
+                let blocks = (from..u64::MAX)
+                    .map_while(|number| self.blocks.get(&number))
+                    .take_while(|block| {
+                        // The first block is returned even if it exceeds the limit.
+                        let first = bytes == 0;
+                        bytes += block.len();
+                        first || bytes <= bytes_max
+                    });
                 Reply::Blocks(blocks.cloned().collect())
             }
 

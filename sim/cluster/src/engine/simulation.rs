@@ -475,8 +475,10 @@ impl Simulation {
         }
         let pairs = pairs.freeze();
         // Each chunk holds whole 16-byte puts.
-        let pieces = pairs.chunks(CHUNK_BYTES / 16 * 16);
-        let pieces = pieces.map(Bytes::copy_from_slice).collect();
+        let pieces = pairs
+            .chunks(CHUNK_BYTES / 16 * 16)
+            .map(Bytes::copy_from_slice)
+            .collect();
 
         let incarnation = self.nodes[node].incarnation;
         let micros = self.random.between(1_000, 200_000);

@@ -471,12 +471,15 @@ impl Log {
     /// Ends this node's leadership. `in_flight_outcome` is the outcome reported for the in-flight
     /// block.
     pub(super) fn end_leadership(&mut self, lead: LeaderState, in_flight_outcome: Outcome) {
-        let in_flight = lead.in_flight.into_iter();
-        let in_flight = in_flight
+        let in_flight = lead
+            .in_flight
+            .into_iter()
             .flat_map(|in_flight| in_flight.tickets)
             .map(|ticket| (ticket, in_flight_outcome));
-        let queued = lead.queue.into_iter();
-        let queued = queued.map(|(ticket, _)| (ticket, Outcome::NotCarriedOut));
+        let queued = lead
+            .queue
+            .into_iter()
+            .map(|(ticket, _)| (ticket, Outcome::NotCarriedOut));
         for (ticket, outcome) in in_flight.chain(queued) {
             self.steps.push(Step::Ended { ticket, outcome });
         }

@@ -151,19 +151,20 @@ async fn copy_log_to_node(
                 }
             }
             LogPart::Block(block, _) => {
-                let entries = (block.first..).zip(&block.commands);
-                let entries = entries.map(|(index, command)| Entry {
-                    id: LogId {
-                        term: block.term,
-                        index,
-                    },
-                    // An empty command stands for an internal Raft entry.
-                    payload: if command.is_empty() {
-                        Payload::NoOp
-                    } else {
-                        Payload::Data(command.clone())
-                    },
-                });
+                let entries = (block.first..)
+                    .zip(&block.commands)
+                    .map(|(index, command)| Entry {
+                        id: LogId {
+                            term: block.term,
+                            index,
+                        },
+                        // An empty command stands for an internal Raft entry.
+                        payload: if command.is_empty() {
+                            Payload::NoOp
+                        } else {
+                            Payload::Data(command.clone())
+                        },
+                    });
                 local_node.append(log, entries.collect())?;
                 last_index = block.last();
             }

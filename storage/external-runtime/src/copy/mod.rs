@@ -165,8 +165,7 @@ async fn copy_snapshot(
 }
 
 fn parse_snapshot_record(head: &Head) -> Result<Option<Snapshot>, CopyError> {
-    let snapshot = head.snapshot.as_deref().map(str::parse);
-    let snapshot = snapshot.transpose();
+    let snapshot = head.snapshot.as_deref().map(str::parse).transpose();
     snapshot.map_err(|error: RecordError| CopyError::Log(error.to_string()))
 }
 

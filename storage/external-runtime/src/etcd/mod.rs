@@ -296,16 +296,20 @@ impl Etcd {
     async fn read_head(&self, keys: &LogKeys) -> Result<Reply, Failure> {
         let names = ["owner", "head", "snapshot"];
         let ranges = names.map(|name| RequestOp::range(keys.key(name)));
-        let entries = self.get_ranges(ranges.into()).await?;
-        let mut entries = entries.into_iter().map(|mut range| range.kvs.pop());
+        let mut entries = self
+            .get_ranges(ranges.into())
+            .await?
+            .into_iter()
+            .map(|mut range| range.kvs.pop());
         let owner = entries.next().flatten();
         let head = entries.next().flatten();
         let snapshot = entries.next().flatten();
 
         let foreign_data = |problem: &str| Failure::Foreign(format!("{}{problem} in etcd", keys.0));
         let head = head.ok_or_else(|| foreign_data("head is missing"))?;
-        let next = as_utf8(&head.value).and_then(|text| text.parse().ok());
-        let next = next.ok_or_else(|| foreign_data("head is not a number"))?;
+        let next = as_utf8(&head.value)
+            .and_then(|text| text.parse().ok())
+            .ok_or_else(|| foreign_data("head is not a number"))?;
         let value_text = |entry: KeyValue| as_utf8(&entry.value).map(str::to_owned);
 
         // Without an owner, the revision of `head` serves as the beat.

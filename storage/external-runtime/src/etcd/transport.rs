@@ -106,8 +106,9 @@ impl EtcdTransport {
             self.call_unary(member, path, request, token).await
         };
 
-        let result = tokio::time::timeout(self.timeout, call).await;
-        let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
+        let result = tokio::time::timeout(self.timeout, call)
+            .await
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
         result.map_err(|status| self.record_failure(member, &status))
     }
 

@@ -106,8 +106,10 @@ impl Dialer {
             // statement.
             let checks = "SET synchronous_commit = on; SELECT version(), current_setting('fsync', true), \
                           current_setting('transaction_read_only', true)";
-            let rows = client.simple_query(checks).await;
-            let rows = rows.map_err(|error| classify_error(&error))?;
+            let rows = client
+                .simple_query(checks)
+                .await
+                .map_err(|error| classify_error(&error))?;
             let row = rows.iter().find_map(|row| match row {
                 SimpleQueryMessage::Row(row) => Some(row),
                 _ => None,
@@ -177,8 +179,9 @@ impl Dialer {
         mut on_message: impl FnMut(AsyncMessage),
     ) -> Result<(), Failure> {
         let (sender, mut messages) = tokio::sync::mpsc::unbounded_channel();
-        let client = self.open_connection(move |message| drop(sender.send(message)));
-        let client = client.await?;
+        let client = self
+            .open_connection(move |message| drop(sender.send(message)))
+            .await?;
         let listen = format!("LISTEN {}", self.channel_name());
         let listen_result = client.batch_execute(&listen).await;
         listen_result.map_err(|error| classify_error(&error))?;
@@ -191,8 +194,10 @@ impl Dialer {
 
 /// Returns the ID of the backend process that currently serves the connection, or 0 if unknown.
 async fn backend_pid(client: &Client) -> Result<i64, Failure> {
-    let rows = client.simple_query("SELECT pg_backend_pid()").await;
-    let rows = rows.map_err(|error| classify_error(&error))?;
+    let rows = client
+        .simple_query("SELECT pg_backend_pid()")
+        .await
+        .map_err(|error| classify_error(&error))?;
     let number = rows.iter().find_map(|row| match row {
         SimpleQueryMessage::Row(row) => row.get(0)?.parse().ok(),
         _ => None,
@@ -233,8 +238,10 @@ impl Session {
             Err(error) => return Err(classify_error(&error)),
         };
 
-        let version = rows.first().and_then(|row| row.try_get(0).ok());
-        let version = version.map(|AnyInteger(version)| version);
+        let version = rows
+            .first()
+            .and_then(|row| row.try_get(0).ok())
+            .map(|AnyInteger(version)| version);
         match version {
             Some(FORMAT) => Ok(()),
             version => Err(Failure::Foreign(format!(

@@ -620,8 +620,7 @@ async fn postgres_tls_verification_follows_sslmode() {
     postgres.run_sql("ALTER SYSTEM SET ssl = on");
     postgres.run_sql("SELECT pg_reload_conf()");
 
-    let base = postgres.url();
-    let base = base.split('?').next().unwrap().to_owned();
+    let base = postgres.url().split('?').next().unwrap().to_owned();
     let url = |mode: &str, ca: &str| {
         let ca = files.join(ca);
         format!("{base}?sslmode={mode}&sslrootcert={}", ca.display())

@@ -678,8 +678,10 @@ fn describe_message(body: &Body) -> String {
         }
 
         Body::AppendResponse(response) => {
-            let last = response.last_index.map(|last| format!(", last {last}"));
-            let last = last.unwrap_or_default();
+            let last = response
+                .last_index
+                .map(|last| format!(", last {last}"))
+                .unwrap_or_default();
             format!(
                 "{}, term {}{last}",
                 yes_or_no(response.success),

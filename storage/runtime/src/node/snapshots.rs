@@ -70,8 +70,11 @@ impl Node {
         // These earlier snapshots must survive the cleanup after the write.
         let mut pinned = self.snapshots_being_fetched(group_index);
         if hosted.snapshots.keeps_entries {
-            let retained = hosted.snapshots.older.iter();
-            let retained = retained.chain(&hosted.snapshots.newest);
+            let retained = hosted
+                .snapshots
+                .older
+                .iter()
+                .chain(&hosted.snapshots.newest);
             pinned.extend(retained.map(|meta| meta.last.index));
         }
 

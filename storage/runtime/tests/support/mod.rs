@@ -42,8 +42,10 @@ impl CountingMachine {
 impl StateMachine for CountingMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
         // A proposal is repeated if its outcome is unknown, so the log can contain it twice.
-        let sequence = command.data.strip_prefix(SEQUENCE_PREFIX);
-        let sequence = sequence.map(|mut bytes| bytes.get_u64());
+        let sequence = command
+            .data
+            .strip_prefix(SEQUENCE_PREFIX)
+            .map(|mut bytes| bytes.get_u64());
         if sequence.is_none_or(|sequence| sequence > self.last_sequence) {
             self.count += 1;
             self.last_sequence = sequence.unwrap_or(self.last_sequence);

@@ -258,8 +258,8 @@ pub(crate) fn read_access_keys(text: &str) -> Result<BTreeMap<String, String>, E
     let mut invalid = Vec::new();
 
     for (number, line) in (1..).zip(text.lines()) {
-        let fields = line.split(|part: char| part == ',' || part.is_whitespace());
-        let fields = fields
+        let fields = line
+            .split(|part: char| part == ',' || part.is_whitespace())
             .map(|part| part.trim_matches('"'))
             .filter(|part| !part.is_empty());
         match fields.collect::<Vec<_>>()[..] {

@@ -27,8 +27,8 @@ pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, 
     let path = &arguments.file;
     let options = &arguments.target;
     let file = std::fs::read(path).map_err(|error| Error::File(path.clone(), error))?;
-    let export = read_export(&file, arguments.env.as_deref());
-    let export = export.map_err(|error| Error::Export(path.clone(), error))?;
+    let export = read_export(&file, arguments.env.as_deref())
+        .map_err(|error| Error::Export(path.clone(), error))?;
 
     let mut report = Report::new(options.json);
     for name in &export.skipped {
@@ -38,8 +38,8 @@ pub(crate) async fn migrate_apollo(arguments: &ApolloArguments) -> Result<bool, 
     let keys = match &arguments.access_keys {
         None => Vec::new(),
         Some(path) => {
-            let keys = read_access_keys(&read_text(path)?);
-            let keys = keys.map_err(|error| Error::Export(path.clone(), error))?;
+            let keys = read_access_keys(&read_text(path)?)
+                .map_err(|error| Error::Export(path.clone(), error))?;
             plan_keys(arguments, keys, &report).await?
         }
     };
@@ -121,8 +121,8 @@ async fn put_key(admin: &Address, application: &str, secret: String) -> Result<(
     let key = PutAccessKey {
         secret: Some(secret),
     };
-    let request = Request::new(Method::PUT, "/config/v1", &["access-keys", application]);
-    let request = request.body(serde_json::to_string(&key).unwrap_or_default());
+    let request = Request::new(Method::PUT, "/config/v1", &["access-keys", application])
+        .body(serde_json::to_string(&key).unwrap_or_default());
 
     if Some(fetch_admin_json::<NewSecret>(admin, request).await?.secret) == key.secret {
         return Ok(());

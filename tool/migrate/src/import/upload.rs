@@ -103,8 +103,8 @@ impl Upload<'_> {
         let mut batch = Batch::default();
 
         for index in bar.wrap_iter(0..source.item_count) {
-            let entry = (source.read_item)(index);
-            let entry = entry.map_err(|error| Error::ImportSource(self.path.to_owned(), error))?;
+            let entry = (source.read_item)(index)
+                .map_err(|error| Error::ImportSource(self.path.to_owned(), error))?;
             let item = entry.item;
             let name = format!("{}/{}/{}", item.namespace, item.group, item.data_id);
             let subject = entry

@@ -95,8 +95,10 @@ impl Spool {
 
     pub(super) fn read(&mut self, location: &StoredRow) -> Result<Row, SourceError> {
         let mut bytes = vec![0; location.length];
-        let result = self.0.seek(SeekFrom::Start(location.offset));
-        let result = result.and_then(|_| self.0.read_exact(&mut bytes));
+        let result = self
+            .0
+            .seek(SeekFrom::Start(location.offset))
+            .and_then(|_| self.0.read_exact(&mut bytes));
         let row = result.and_then(|()| decode_row(&bytes).ok_or(io::ErrorKind::InvalidData.into()));
         row.map_err(SourceError::TemporaryFile)
     }

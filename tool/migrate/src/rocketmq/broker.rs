@@ -337,8 +337,10 @@ impl Broker {
     async fn request_properties(&self, code: i32) -> Result<Settings, Error> {
         let body = self.request_body(code, &[]).await?;
         let text = String::from_utf8_lossy(&body);
-        let pairs = text.lines().filter_map(|line| line.split_once('='));
-        let pairs = pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
+        let pairs = text
+            .lines()
+            .filter_map(|line| line.split_once('='))
+            .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
         Ok(pairs.cold_collect())
     }
 

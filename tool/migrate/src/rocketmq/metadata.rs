@@ -190,8 +190,10 @@ impl Metadata {
             }
         }
 
-        let merged = self.topics.entry(name.clone());
-        let merged = merged.or_insert_with(|| topic.clone());
+        let merged = self
+            .topics
+            .entry(name.clone())
+            .or_insert_with(|| topic.clone());
         merged.read_queue_nums = merged.read_queue_nums.max(topic.read_queue_nums);
         merged.write_queue_nums = merged.write_queue_nums.max(topic.write_queue_nums);
         merged.perm |= topic.perm;

@@ -119,10 +119,12 @@ pub(crate) async fn migrate_rocketmq(arguments: &RocketMqArguments) -> Result<bo
     let mut report = Report::new(arguments.json);
     if arguments.dry_run {
         let writes = keys.write_count() + steps.iter().filter(|item| item.write.is_some()).count();
-        let findings = steps.into_iter().map(|step| step.finding);
-        let findings = findings.chain(keys.findings());
-        let findings = findings.chain(source.omissions.iter().cloned());
-        let findings = findings.chain(source.warnings.iter().cloned());
+        let findings = steps
+            .into_iter()
+            .map(|step| step.finding)
+            .chain(keys.findings())
+            .chain(source.omissions.iter().cloned())
+            .chain(source.warnings.iter().cloned());
         report.preview(findings.collect(), writes);
         return Ok(true);
     }

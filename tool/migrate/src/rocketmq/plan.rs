@@ -203,8 +203,10 @@ impl Change<'_> {
     async fn apply(self, target: &Broker) -> Result<(), Error> {
         match self {
             Self::Topic(name, topic) => {
-                let changes = topic.attributes.iter();
-                let changes = changes.map(|(key, value)| format!("+{key}={value}"));
+                let changes = topic
+                    .attributes
+                    .iter()
+                    .map(|(key, value)| format!("+{key}={value}"));
                 let attributes = changes.collect::<Vec<_>>().join(",");
 
                 let fields = [

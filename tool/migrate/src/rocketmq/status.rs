@@ -319,8 +319,9 @@ async fn count_unconsumed(
         }
 
         for (group, offsets) in readers {
-            let queues = (0..).zip(&bounds);
-            let queues = queues.map(|(queue, bounds)| messages_remaining(*bounds, offsets, queue));
+            let queues = (0..)
+                .zip(&bounds)
+                .map(|(queue, bounds)| messages_remaining(*bounds, offsets, queue));
             let messages = queues.fold(0, u64::saturating_add);
             let ignored = match (group, topic.strip_prefix("%RETRY%")) {
                 (Some(group), _) => is_ignored(group, topic),

@@ -38,15 +38,18 @@ impl<'a> Cursor<'a> {
     }
 
     fn read_byte_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
-        let bytes = self.input[self.position..].first_chunk().copied();
-        let bytes = bytes.ok_or(Error::Truncated(self.position))?;
+        let bytes = self.input[self.position..]
+            .first_chunk()
+            .copied()
+            .ok_or(Error::Truncated(self.position))?;
         self.position += N;
         Ok(bytes)
     }
 
     fn read_bytes(&mut self, length: usize) -> Result<&'a [u8], Error> {
-        let bytes = self.input[self.position..].get(..length);
-        let bytes = bytes.ok_or(Error::Truncated(self.position))?;
+        let bytes = self.input[self.position..]
+            .get(..length)
+            .ok_or(Error::Truncated(self.position))?;
         self.position += length;
         Ok(bytes)
     }

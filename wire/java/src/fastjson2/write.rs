@@ -270,8 +270,8 @@ impl<'v> JsonbWriter<'v, '_> {
             return Ok(());
         }
 
-        let local = times::local_time_at(&SqlTimestamp { unix_ms, nanos }.into());
-        let local = local.ok_or(INVALID_TIME)?;
+        let local =
+            times::local_time_at(&SqlTimestamp { unix_ms, nanos }.into()).ok_or(INVALID_TIME)?;
         if class == "java.sql.Time" {
             let time = local.time;
             return self.write_string(&format!(
@@ -357,8 +357,11 @@ fn java_class_for_handle(class: &str) -> String {
 }
 
 fn read_big_integer(object: ValueRef<'_>) -> BigInteger {
-    let limbs = object.get("mag").into_iter().flat_map(ValueRef::items);
-    let limbs = limbs.map(|limb| limb.as_i64().unwrap_or(0) as u32);
+    let limbs = object
+        .get("mag")
+        .into_iter()
+        .flat_map(ValueRef::items)
+        .map(|limb| limb.as_i64().unwrap_or(0) as u32);
     let is_negative = object.get("signum").and_then(ValueRef::as_i64) < Some(0);
     BigInteger::from_magnitude(is_negative, limbs.collect())
 }

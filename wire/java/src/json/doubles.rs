@@ -55,8 +55,7 @@ fn replace_decimals_in_field(
                 double.map_or_else(|| json.clone(), Json::from)
             }
             _ => {
-                let fields = fields.iter();
-                let fields = fields.map(|(key, value)| {
+                let fields = fields.iter().map(|(key, value)| {
                     (
                         key.clone(),
                         replace_decimals_in_field(key, value, is_double),

@@ -52,7 +52,8 @@ pub(super) fn escape_map(entries: Map<String, Json>) -> Json {
         return Json::Object(entries);
     }
 
-    let pairs = entries.into_iter();
-    let pairs = pairs.map(|(key, value)| Json::Array(vec![key.into(), value]));
+    let pairs = entries
+        .into_iter()
+        .map(|(key, value)| Json::Array(vec![key.into(), value]));
     single_key_object("$map", pairs.collect())
 }

@@ -224,8 +224,9 @@ fn convert_number(number: &Number, declared: Option<&str>, types: &Types) -> Con
     let integer = number.as_i64();
     let mismatch = |expected: &str| ConversionError::mismatch(number, expected);
     let int_in_range = |expected: &str, min: i64, max: i64| {
-        let int = integer.filter(|candidate| (min..=max).contains(candidate));
-        let int = int.and_then(|candidate| i32::try_from(candidate).ok());
+        let int = integer
+            .filter(|candidate| (min..=max).contains(candidate))
+            .and_then(|candidate| i32::try_from(candidate).ok());
         int.map(Value::int).ok_or_else(|| mismatch(expected))
     };
 
@@ -368,11 +369,12 @@ fn parse_uuid(text: &str) -> Option<Value<'static>> {
 fn convert_date(text: &str, class: &str) -> Converted {
     let parse_time_of_day =
         || time::parse_date_ms(&format!("1970-01-01T{text}")).filter(|_| class == "java.sql.Time");
-    let ms = time::parse_date_ms(text).or_else(parse_time_of_day);
-    let ms = ms.ok_or_else(|| ConversionError::Date {
-        text: text.to_owned(),
-        class: class.to_owned(),
-    })?;
+    let ms = time::parse_date_ms(text)
+        .or_else(parse_time_of_day)
+        .ok_or_else(|| ConversionError::Date {
+            text: text.to_owned(),
+            class: class.to_owned(),
+        })?;
     Ok(date_value(ms, class))
 }
 
@@ -640,10 +642,12 @@ fn convert_marker(
 }
 
 fn convert_hex_bytes(json: &Json) -> Converted {
-    let bytes = json.as_str().and_then(|digits| hex::decode(digits).ok());
-    let bytes = bytes.ok_or(ConversionError::marker(
-        "$bytes",
-        "an even number of hexadecimal digits",
-    ))?;
+    let bytes = json
+        .as_str()
+        .and_then(|digits| hex::decode(digits).ok())
+        .ok_or(ConversionError::marker(
+            "$bytes",
+            "an even number of hexadecimal digits",
+        ))?;
     Ok(Value::bytes(bytes))
 }

@@ -58,12 +58,18 @@ fn attribute_text(attributes: &[KeyValue], key: &str) -> Option<String> {
 
 /// Returns the earliest start of a metric's cumulative points, in nanoseconds.
 fn cumulative_start_ns(metric: &Metric) -> Option<u64> {
-    let sums = metric.sum.iter();
-    let sums = sums.filter(|sum| sum.aggregation_temporality != DELTA);
-    let histograms = metric.histogram.iter();
-    let histograms = histograms.filter(|histogram| histogram.aggregation_temporality != DELTA);
-    let exponentials = metric.exponential_histogram.iter();
-    let exponentials = exponentials.filter(|histogram| histogram.aggregation_temporality != DELTA);
+    let sums = metric
+        .sum
+        .iter()
+        .filter(|sum| sum.aggregation_temporality != DELTA);
+    let histograms = metric
+        .histogram
+        .iter()
+        .filter(|histogram| histogram.aggregation_temporality != DELTA);
+    let exponentials = metric
+        .exponential_histogram
+        .iter()
+        .filter(|histogram| histogram.aggregation_temporality != DELTA);
 
     let sum_starts = sums
         .flat_map(|sum| &sum.data_points)
@@ -132,8 +138,9 @@ impl ResourceLabels {
             Some(namespace) => format!("{namespace}/{name}"),
             None => name,
         });
-        let identity = [("job", job), ("instance", instance)].into_iter();
-        let identity = identity.filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        let identity = [("job", job), ("instance", instance)]
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)));
 
         let select = |is_selected: &dyn Fn(&String) -> bool| {
             let selected = attributes

@@ -37,10 +37,13 @@ impl ClusterConfig {
     /// Other invalid fields get their defaults, because earlier releases stored such rules.
     /// [`find_rule_errors`](super::mistakes) reports them.
     pub fn read(rule: &Fields<'_>) -> Result<Self, RuleError> {
-        let config = rule.object("clusterConfig")?;
-        let config = config.ok_or_else(|| rule.missing(FLOW_ID))?;
-        let flow_id = config.long(FLOW_ID)?.filter(|id| *id > 0);
-        let flow_id = flow_id.ok_or_else(|| rule.error(FLOW_ID, "must be a positive integer"))?;
+        let config = rule
+            .object("clusterConfig")?
+            .ok_or_else(|| rule.missing(FLOW_ID))?;
+        let flow_id = config
+            .long(FLOW_ID)?
+            .filter(|id| *id > 0)
+            .ok_or_else(|| rule.error(FLOW_ID, "must be a positive integer"))?;
 
         let bounded_field = |field, default, max| match config.positive_integer(field, default)? {
             number if number <= max => Ok(number),

@@ -31,8 +31,9 @@ pub(super) fn as_flag(value: &Json) -> Option<bool> {
 }
 
 pub(super) fn as_number(value: &Json) -> Option<f64> {
-    let number = value.as_f64();
-    let number = number.or_else(|| value.as_str()?.trim().parse().ok());
+    let number = value
+        .as_f64()
+        .or_else(|| value.as_str()?.trim().parse().ok());
     number.filter(|number: &f64| number.is_finite())
 }
 

@@ -71,8 +71,10 @@ impl RuleLists {
     pub fn from_stored(json: &Json) -> Self {
         let kinds = json.as_object().into_iter().flatten();
         let lists = kinds.filter_map(|(name, list)| {
-            let list = plain_list(list).or(list.is_null().then_some(&[]))?;
-            let list = list.iter().map(without_dashboard_fields);
+            let list = plain_list(list)
+                .or(list.is_null().then_some(&[]))?
+                .iter()
+                .map(without_dashboard_fields);
             Some((name.parse().ok()?, list.collect()))
         });
         Self {
@@ -147,8 +149,11 @@ pub fn without_dashboard_fields(rule: &Json) -> Json {
     }
 
     // Parameter and authority rules are nested.
-    let fields = rule["rule"].as_object().or(rule.as_object());
-    let mut fields = fields.cloned().unwrap_or_default();
+    let mut fields = rule["rule"]
+        .as_object()
+        .or(rule.as_object())
+        .cloned()
+        .unwrap_or_default();
     fields.retain(|name, value| {
         !value.is_null() && name != "id" && !DASHBOARD_FIELDS.contains(&name.as_str())
     });

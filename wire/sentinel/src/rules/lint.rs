@@ -58,8 +58,10 @@ pub fn unknown_fields(kind: RuleKind, rules: &[Json]) -> Vec<RuleError> {
 /// Returns an error for each cluster rule that has the flow ID of an earlier rule in the list.
 pub fn duplicate_flow_ids(kind: RuleKind, rules: &[Json]) -> Vec<RuleError> {
     let mut first_index_by_flow_id = HashMap::new();
-    let cluster = rules.iter().enumerate();
-    let cluster = cluster.filter(|(_, rule)| is_cluster(rule));
+    let cluster = rules
+        .iter()
+        .enumerate()
+        .filter(|(_, rule)| is_cluster(rule));
     let errors = cluster.filter_map(|(index, rule)| {
         let rule = Fields::new(kind, index, rule).ok()?;
         let flow_id = ClusterConfig::read(&rule).ok()?.flow_id;

@@ -34,8 +34,10 @@ pub(super) async fn maintain_provider_list(
     let follow_registry = async {
         match &subject {
             SubscriptionTarget::Service(name) => {
-                let governance = lists().get(&subject).map(|list| list.governance.clone());
-                let governance = governance.unwrap_or_default();
+                let governance = lists()
+                    .get(&subject)
+                    .map(|list| list.governance.clone())
+                    .unwrap_or_default();
                 follow_service(&shared, ServiceKey::parse(name), &governance, publish).await;
             }
             // Each instance of the application is a REST provider.

@@ -33,8 +33,10 @@ pub(super) fn consumer_parameters(
         .chain(providers.map(|provider| provider.to_string()));
 
     let mut own_addresses = peers.filter_map(|peer| local_ip_towards(&peer).ok());
-    let host = own_addresses.find(|address| !address.is_loopback());
-    let host = host.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string();
+    let host = own_addresses
+        .find(|address| !address.is_loopback())
+        .unwrap_or(Ipv4Addr::LOCALHOST.into())
+        .to_string();
 
     let parameters = [
         ("application", &*shared.options.application),

@@ -134,8 +134,10 @@ impl RegistryState {
             ),
         ];
 
-        let standard = texts.into_iter().filter(|(_, value)| !value.is_empty());
-        let standard = standard.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let standard = texts
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
         announcement
             .attributes
             .clone()

@@ -59,8 +59,11 @@ impl ServiceLists {
 
     pub(in super::super) fn add(&mut self, id: &RegistId, service: &str, now: Duration) {
         // An empty snapshot list is useless, so ignore it.
-        let snapshot = self.snapshot.get(service);
-        let snapshot = snapshot.filter(|list| !list.is_empty()).cloned();
+        let snapshot = self
+            .snapshot
+            .get(service)
+            .filter(|list| !list.is_empty())
+            .cloned();
         let list = ServiceList::new(snapshot, now + self.snapshot_after);
         self.lists.insert(id.clone(), (service.to_owned(), list));
         self.touch(id);

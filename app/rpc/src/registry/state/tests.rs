@@ -496,8 +496,8 @@ fn reregistered_instances_release_a_held_back_list() {
     harness.push(13, Vec::new());
     assert_eq!(harness.delivered_list(), Some(Vec::new()));
 
-    let held = harness.events();
-    let held = held
+    let events = harness.events();
+    let held = events
         .iter()
         .filter(|event| matches!(event, RegistryEvent::ListHeldBack { .. }));
     assert_eq!(held.count(), 1, "reported once");

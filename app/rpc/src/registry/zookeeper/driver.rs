@@ -194,12 +194,13 @@ impl Driver {
             }
             ConnectStep::Connect(addr) => {
                 tokio::task::spawn_local(async move {
-                    let dialed = timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await;
-                    let dialed = dialed.unwrap_or_else(|elapsed| Err(elapsed.into()));
-                    let dialed = dialed.and_then(|stream| {
-                        stream.set_nodelay(true)?;
-                        Ok(stream)
-                    });
+                    let dialed = timeout(CONNECT_TIMEOUT, TcpStream::connect(addr))
+                        .await
+                        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+                        .and_then(|stream| {
+                            stream.set_nodelay(true)?;
+                            Ok(stream)
+                        });
                     let dialed = dialed.map_err(|error| error.to_string());
                     let _ = inputs.send(Input::Dialed(addr, dialed));
                 });

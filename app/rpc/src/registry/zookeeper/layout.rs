@@ -148,8 +148,10 @@ pub(in super::super) fn provider_url(
         .into_iter()
         .filter_map(|(key, text)| Some((key, text?.to_owned())));
 
-    let attributes = announcement.attributes.iter();
-    let attributes = attributes.map(|(key, value)| (key.as_str(), value.clone()));
+    let attributes = announcement
+        .attributes
+        .iter()
+        .map(|(key, value)| (key.as_str(), value.clone()));
     let pairs: Vec<String> = texts
         .chain(numbers)
         .chain(attributes)

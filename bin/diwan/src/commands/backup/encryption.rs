@@ -82,14 +82,16 @@ impl Keys for AgeKeys {
 
     fn encrypt<'a>(&self, out: &'a mut dyn Write) -> io::Result<Box<dyn EncryptingWriter + 'a>> {
         let recipient = self.identities[0].to_public();
-        let encryptor = Encryptor::with_recipients(iter::once(&recipient as &dyn age::Recipient));
-        let encryptor = encryptor.map_err(|error| io::Error::other(format!("{error:?}")))?;
+        let encryptor = Encryptor::with_recipients(iter::once(&recipient as &dyn age::Recipient))
+            .map_err(|error| io::Error::other(format!("{error:?}")))?;
         Ok(Box::new(AgeWriter(encryptor.wrap_output(out)?)))
     }
 
     fn decrypt<'a>(&self, input: Box<dyn Read + 'a>) -> Result<Box<dyn Read + 'a>, BackupError> {
-        let identities = self.identities.iter();
-        let identities = identities.map(|identity| identity as &dyn age::Identity);
+        let identities = self
+            .identities
+            .iter()
+            .map(|identity| identity as &dyn age::Identity);
 
         // Without a buffer, the library reads the header one byte at a time.
         let decryptor = Decryptor::new_buffered(io::BufReader::new(input));

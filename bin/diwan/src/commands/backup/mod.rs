@@ -174,8 +174,13 @@ impl Backup {
 
         // A backup contains secrets and messages, so only its owner may read it.
         let mut options = OpenOptions::new();
-        let file = options.write(true).create(true).truncate(true).mode(0o600);
-        let file = file.open(&temporary_path).map_err(with_path)?;
+        let file = options
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temporary_path)
+            .map_err(with_path)?;
 
         let summary = self
             .download(keys, &file)

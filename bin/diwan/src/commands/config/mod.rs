@@ -417,8 +417,10 @@ fn default_format(api: Api<'_>, name: &str) -> Result<String> {
     const FORMATS: [&str; 7] = ["html", "json", "properties", "toml", "xml", "yaml", "yml"];
 
     let [.., data_id] = path(name);
-    let extension = data_id.rsplit_once('.').map_or("text", |(_, last)| last);
-    let extension = extension.to_ascii_lowercase();
+    let extension = data_id
+        .rsplit_once('.')
+        .map_or("text", |(_, last)| last)
+        .to_ascii_lowercase();
     if FORMATS.contains(&&*extension) {
         return Ok(extension);
     }

@@ -126,8 +126,8 @@ fn format_differences(proposal: Proposal) -> String {
 
     let has_several = proposal.names.len() > 1;
     for difference in proposal.differences {
-        let release = difference.gray.map(|name| format!("gray release {name}"));
-        let release = release.as_deref().unwrap_or("live release");
+        let gray_release = difference.gray.map(|name| format!("gray release {name}"));
+        let release = gray_release.as_deref().unwrap_or("live release");
         let verb = match (&difference.before, &difference.after) {
             (None, _) => "Creates",
             (_, None) => "Deletes",

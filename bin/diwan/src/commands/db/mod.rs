@@ -206,8 +206,9 @@ async fn reload_on_hangup(proxy: Proxy, config: PathBuf, is_pooled: bool, mut ha
 /// After a signal, connected clients get ten seconds to finish.
 async fn serve_proxy(arguments: &Db, settings: Settings) -> Result<(), Error> {
     let with_address = |addr: SocketAddr| move |error: std::io::Error| format!("{addr}: {error}");
-    let listener = diwan_core_net::listen(arguments.listen, false).and_then(TcpListener::from_std);
-    let listener = listener.map_err(with_address(arguments.listen))?;
+    let listener = diwan_core_net::listen(arguments.listen, false)
+        .and_then(TcpListener::from_std)
+        .map_err(with_address(arguments.listen))?;
 
     let databases: Vec<String> = settings
         .sources

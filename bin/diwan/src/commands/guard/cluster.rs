@@ -103,8 +103,8 @@ impl ClusterCommand {
                 .get(&["rules", &namespace.name()])
                 .print(|rules: Value| format!("{rules:#}\n")),
             Self::Put { file, namespace } => {
-                let rules = cluster_request(&read_text(&file)?);
-                let rules = rules.map_err(|error| format!("{}: {error}", file.display()))?;
+                let rules = cluster_request(&read_text(&file)?)
+                    .map_err(|error| format!("{}: {error}", file.display()))?;
                 let request = api.put(&["rules", &namespace]).json(&rules);
                 request.print(format_written_rules(
                     "Replaced the cluster rules",

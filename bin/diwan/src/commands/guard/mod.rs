@@ -244,8 +244,10 @@ fn run_rules_command(api: Api<'_>, command: RulesCommand) -> Result<ExitCode> {
                 kind,
             };
             let rules = options.read_rule_file(&file)?.apply_to(&Value::Null);
-            let request = api.post(&["rules", &app, "add"]).json(&rules);
-            let request = request.query(&AddRulesQuery { take_over });
+            let request = api
+                .post(&["rules", &app, "add"])
+                .json(&rules)
+                .query(&AddRulesQuery { take_over });
             request.print(cluster::format_written_rules("Added to the rules", &app))
         }
         RulesCommand::Import {
@@ -326,8 +328,10 @@ fn record_calls(api: Api<'_>, resource: String, seconds: u64) -> Result {
 }
 
 fn replay_timelines(files: &[PathBuf], rule_file: Option<&Path>) -> Result {
-    let rules = rule_file.map(|file| FileOptions::default().read_rule_file(file));
-    let rules = rules.transpose()?.map(|file| file.apply_to(&Value::Null));
+    let rules = rule_file
+        .map(|file| FileOptions::default().read_rule_file(file))
+        .transpose()?
+        .map(|file| file.apply_to(&Value::Null));
     for file in files {
         let open = File::open(file).map_err(|error| format!("{}: {error}", file.display()))?;
         for played in Timeline::play_lines(BufReader::new(open), rules.as_ref()) {

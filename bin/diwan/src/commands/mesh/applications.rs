@@ -117,9 +117,12 @@ impl LocalServices for LocalServiceRegistry {
             let providers = list.borrow_and_update().clone();
 
             let urls = providers.iter().map(|provider| {
-                let attributes = provider.attributes.iter();
-                let attributes = attributes.map(|(key, value)| format!("{key}={value}"));
-                let attributes = attributes.collect::<Vec<_>>().join("&");
+                let attributes = provider
+                    .attributes
+                    .iter()
+                    .map(|(key, value)| format!("{key}={value}"))
+                    .collect::<Vec<_>>()
+                    .join("&");
                 format!("{}:{}?{attributes}", provider.host, provider.addr.port())
             });
             Ok(urls.collect())

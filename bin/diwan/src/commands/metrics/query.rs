@@ -49,8 +49,11 @@ fn format_result(result: QueryResult, since_ms: Option<u64>) -> String {
     }
 
     let lines = result.series.iter().map(|series| {
-        let points = series.times_ms.iter().zip(&series.values);
-        let points = points.map(|(ms, value)| (*ms as u64, value.parse().unwrap_or(f64::NAN)));
+        let points = series
+            .times_ms
+            .iter()
+            .zip(&series.values)
+            .map(|(ms, value)| (*ms as u64, value.parse().unwrap_or(f64::NAN)));
         (format_selector(series), points.collect())
     });
     render_chart(&Vec::from_iter(lines), (*first_ms as u64, *last_ms as u64))

@@ -172,8 +172,12 @@ impl RunCommand for Raft {
 /// Connects to the group and runs one `diwan raft` command.
 async fn execute_command(arguments: Raft) -> Result<CommandOutput> {
     let Raft { target, command } = arguments;
-    let security = target.config.as_deref().map(diwan_node::security);
-    let security = security.transpose()?.unwrap_or_default();
+    let security = target
+        .config
+        .as_deref()
+        .map(diwan_node::security)
+        .transpose()?
+        .unwrap_or_default();
     let group = target.group;
     let timeout = Duration::from_millis(target.request_timeout);
     let client = CliClient::new(timeout, security.token, security.tls.as_ref())?;

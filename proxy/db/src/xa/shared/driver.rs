@@ -398,8 +398,7 @@ mod tests {
 
     /// Opens the log as the successor of a killed proxy.
     async fn take_over_log(logs: &NodeLogs) -> std::sync::Arc<Decisions> {
-        let former = logs.status().pop().and_then(|log| log.owner);
-        let former = former.map(|owner| {
+        let former = logs.status().pop().and_then(|log| log.owner).map(|owner| {
             owner
                 .parse::<diwan_storage_external_protocol::Owner>()
                 .unwrap()

@@ -45,8 +45,11 @@ impl ExtAuthz {
             );
         }
 
-        let exempt = section.sections("exempt");
-        let exempt = exempt.iter().filter_map(PathMatch::read_required).collect();
+        let exempt = section
+            .sections("exempt")
+            .iter()
+            .filter_map(PathMatch::read_required)
+            .collect();
         let error_status = section
             .section(section.key_spelling("status_on_error"))
             .and_then(|status| status.error_status("code"));

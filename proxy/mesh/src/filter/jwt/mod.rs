@@ -33,8 +33,8 @@ pub(super) struct JwtAuthn {
 impl JwtAuthn {
     pub(super) fn read(section: &Section<'_>, clusters: &Clusters) -> Self {
         section.mark_as_restriction();
-        let providers = section.section("providers");
-        let providers = providers
+        let providers = section
+            .section("providers")
             .map(|providers_section| providers_section.named_sections())
             .unwrap_or_default();
         let providers: Arc<[_]> = providers

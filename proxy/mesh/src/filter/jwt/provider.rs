@@ -89,8 +89,8 @@ impl Provider {
                 .map(str::to_owned)
         };
 
-        let headers = section.sections(section.key_spelling("from_headers"));
-        let headers = headers.iter().filter_map(|header| {
+        let header_sections = section.sections(section.key_spelling("from_headers"));
+        let headers = header_sections.iter().filter_map(|header| {
             let prefix = header
                 .text(header.key_spelling("value_prefix"))
                 .unwrap_or_default()
@@ -113,8 +113,8 @@ impl Provider {
             locations = vec![header, TokenLocation::Parameter("access_token".to_owned())];
         }
 
-        let claims = section.sections(section.key_spelling("claim_to_headers"));
-        let claims = claims.iter().filter_map(|claim| {
+        let claim_sections = section.sections(section.key_spelling("claim_to_headers"));
+        let claims = claim_sections.iter().filter_map(|claim| {
             let text = |key| {
                 claim
                     .required_text(claim.key_spelling(key))

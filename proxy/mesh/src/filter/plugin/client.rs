@@ -82,8 +82,8 @@ async fn send_call(
 ) -> Result<i32, PluginCallError> {
     // Each thread keeps one connection per plugin. A restart of the plugin invalidates it.
     let key = Arc::as_ptr(process).addr();
-    let cached = CONNECTIONS.with_borrow(|connections| connections.get(&key).cloned());
-    let cached = cached
+    let cached = CONNECTIONS
+        .with_borrow(|connections| connections.get(&key).cloned())
         .filter(|(incarnation, sender)| *incarnation == address.incarnation && !sender.is_closed());
     let mut sender = match cached {
         Some((_, sender)) => sender,

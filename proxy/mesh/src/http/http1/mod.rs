@@ -27,8 +27,10 @@ pub(crate) fn fuzz_messages(data: &[u8]) {
     let unsplit_requests = parse_requests(data, data.len().max(1));
     assert_eq!(unsplit_requests, parse_requests(data, 1 + data.len() % 7));
     for (head, _) in unsplit_requests {
-        let parsed = head::parse_request(&mut head[..].into());
-        let parsed = parsed.ok().flatten().expect("a written head is valid");
+        let parsed = head::parse_request(&mut head[..].into())
+            .ok()
+            .flatten()
+            .expect("a written head is valid");
         assert_eq!(head, encode_request_head(&parsed));
     }
 }

@@ -177,8 +177,7 @@ impl StreamSlot {
             ));
         }
 
-        let head = build_request_head(request, &self.0.host, body.length());
-        let head = head.ok_or_else(|| {
+        let head = build_request_head(request, &self.0.host, body.length()).ok_or_else(|| {
             RequestError::Request(Failure::new(
                 Cause::Codec,
                 "the host name or the path is not valid in HTTP/2",

@@ -360,8 +360,10 @@ impl MergeBuilder<'_, '_, '_> {
             }
         }
 
-        let all_values = select.values().chain(&select.having);
-        let mut all_values = all_values.chain(self.query.order.iter().map(|order| &order.value));
+        let mut all_values = select
+            .values()
+            .chain(&select.having)
+            .chain(self.query.order.iter().map(|order| &order.value));
         let has_distinct = all_values.any(|value| has_distinct_aggregate(lexed, value));
         // `values` leaves out the `*` items, so the difference is their number.
         plain_count += select.items.len() - select.values().count();

@@ -274,8 +274,10 @@ fn plan_or_invalid(result: Result<Plan, ApiError>) -> Plan {
 
 /// Commits the plans, and corrects the outcomes of those that a concurrent change has defeated.
 async fn commit_plans(configuration: &Configuration, plans: &mut [Plan]) -> Result<(), ApiError> {
-    let commands = plans.iter_mut().enumerate();
-    let commands = commands.filter_map(|(index, plan)| Some((index, plan.command.take()?)));
+    let commands = plans
+        .iter_mut()
+        .enumerate()
+        .filter_map(|(index, plan)| Some((index, plan.command.take()?)));
     let (indexes, commands): (Vec<_>, _) = commands.unzip();
 
     for (index, result) in indexes

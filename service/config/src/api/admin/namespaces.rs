@@ -107,12 +107,14 @@ pub(super) async fn put_namespace(
     } = call.json_or_default()?;
 
     // An omitted field keeps its value, so the description must not change in the meantime.
-    let stored = configuration.item(&caller.read(key.clone())?);
-    let stored = stored.and_then(|item| item.live.clone());
+    let stored = configuration
+        .item(&caller.read(key.clone())?)
+        .and_then(|item| item.live.clone());
     let stored_md5 = stored.as_ref().map(|live| live.md5.clone());
     let is_partial = name.is_none() || description.is_none();
-    let stored = stored.map(|live| NamespaceDescription::parse(&live.content));
-    let stored = stored.unwrap_or_default();
+    let stored = stored
+        .map(|live| NamespaceDescription::parse(&live.content))
+        .unwrap_or_default();
     let name = name.unwrap_or(stored.name);
     let description = description.unwrap_or(stored.description);
 

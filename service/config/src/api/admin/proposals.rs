@@ -24,8 +24,10 @@ const CHANGES_MAX: usize = 10_000;
 fn user_name(call: &ApiRequest) -> Result<String, ApiError> {
     let message = "proposals and decisions need a user: log in at the console's port. For the \
                    command line, use --admin https://HOST:PORT with DIWAN_USER and DIWAN_PASSWORD";
-    let name = call.extension::<Principal>()?.name();
-    let name = name.ok_or_else(|| ApiError::new(ErrorCode::Conflict, message))?;
+    let name = call
+        .extension::<Principal>()?
+        .name()
+        .ok_or_else(|| ApiError::new(ErrorCode::Conflict, message))?;
     Ok(name.to_owned())
 }
 
@@ -136,8 +138,10 @@ async fn set_protection(
     let caller = call.extension::<Principal>()?;
     let exists = || configuration.namespaces(caller).remove(&namespace);
     if is_protected {
-        let existing = configuration.find(exists).await;
-        let existing = existing.map_err(ApiError::unavailable)?;
+        let existing = configuration
+            .find(exists)
+            .await
+            .map_err(ApiError::unavailable)?;
         existing.ok_or_else(|| ApiError::missing("namespace", id))?;
     }
 
@@ -231,13 +235,17 @@ async fn find_proposal(
     configuration: &Configuration,
     call: &ApiRequest,
 ) -> Result<(u64, Arc<Proposal>), ApiError> {
-    let id = call.path_parameter("id").parse();
-    let id = id.map_err(|error| ApiError::invalid_field("id", error))?;
+    let id = call
+        .path_parameter("id")
+        .parse()
+        .map_err(|error| ApiError::invalid_field("id", error))?;
 
     let lookup = || configuration.approvals().proposals.get(&id).cloned();
-    let proposal = configuration.find(lookup).await;
-    let proposal = proposal.map_err(ApiError::unavailable)?;
-    let proposal = proposal.ok_or_else(|| ApiError::missing("proposal", id))?;
+    let proposal = configuration
+        .find(lookup)
+        .await
+        .map_err(ApiError::unavailable)?
+        .ok_or_else(|| ApiError::missing("proposal", id))?;
     Ok((id, proposal))
 }
 

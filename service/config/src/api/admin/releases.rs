@@ -85,8 +85,10 @@ pub(super) async fn read_release(
     call: ApiRequest,
 ) -> Reply<api::Release> {
     let key = call.extension::<Principal>()?.read(key_from_path(&call)?)?;
-    let number = call.path_parameter("number").parse();
-    let number = number.map_err(|error| ApiError::invalid_field("number", error))?;
+    let number = call
+        .path_parameter("number")
+        .parse()
+        .map_err(|error| ApiError::invalid_field("number", error))?;
     Ok(Json(describe_release(
         &find_release(&configuration, &key, Some(number)).await?,
         true,

@@ -116,8 +116,10 @@ async fn list_users(call: OpenApiCall) -> Reply {
 
 async fn search_user_names(call: OpenApiCall) -> Reply {
     let users = require_user_admin(&call)?;
-    let names = users.all().keys();
-    let names = names.filter(|name| matches_pattern(name, call.parameter("username")));
+    let names = users
+        .all()
+        .keys()
+        .filter(|name| matches_pattern(name, call.parameter("username")));
     Ok(call.version.respond(Vec::from_iter(names)))
 }
 

@@ -238,8 +238,9 @@ impl FromRequest<SharedConfiguration> for OpenApiCall {
             return Err(StatusCode::INTERNAL_SERVER_ERROR);
         };
         // The port has already applied the route's own limit.
-        let body = to_bytes(body, FILE_BYTES_MAX).await;
-        let body = body.map_err(|_| StatusCode::PAYLOAD_TOO_LARGE)?;
+        let body = to_bytes(body, FILE_BYTES_MAX)
+            .await
+            .map_err(|_| StatusCode::PAYLOAD_TOO_LARGE)?;
 
         Ok(Self {
             configuration: Arc::clone(configuration),

@@ -199,8 +199,9 @@ pub(super) async fn stop_beta(call: OpenApiCall) -> Reply {
 pub(super) async fn publish_config(call: OpenApiCall) -> Reply {
     call.reject_other_operations("")?;
 
-    let expected_md5 = [call.header("casMd5"), call.parameter("casMd5")];
-    let expected_md5 = expected_md5.into_iter().find(|md5| !md5.is_empty());
+    let expected_md5 = [call.header("casMd5"), call.parameter("casMd5")]
+        .into_iter()
+        .find(|md5| !md5.is_empty());
     let parameter = |name: &str| call.parameters.find(name);
     let (about, kept) = release_metadata(parameter, &call.caller, &call.client());
     let publish = Publish {

@@ -176,8 +176,10 @@ async fn read_history_record(
 ) -> Reply {
     let releases = load_releases(call, key, None).await?;
     let changes = changes_from_releases(&releases);
-    let change = changes.iter().find(|change| is_wanted(change.revision));
-    let change = change.ok_or_else(|| Error::not_found(missing_message))?;
+    let change = changes
+        .iter()
+        .find(|change| is_wanted(change.revision))
+        .ok_or_else(|| Error::not_found(missing_message))?;
 
     // An archived release was listed without its content.
     let revision = change.release.revision;

@@ -122,8 +122,10 @@ async fn list_connections(call: OpenApiCall) -> Reply {
 /// Makes the connections in excess of `count` reconnect. As in Nacos, a count below 1 sets no limit.
 async fn reconnect_surplus_clients(call: OpenApiCall) -> Reply {
     call.caller.require(Role::Operator)?;
-    let count = call.required_parameter("count")?.parse::<i32>();
-    let count = count.map_err(|_| Error::invalid("count must be a number"))?;
+    let count = call
+        .required_parameter("count")?
+        .parse::<i32>()
+        .map_err(|_| Error::invalid("count must be a number"))?;
     let kept_count = usize::try_from(count).ok().filter(|count| *count > 0);
     let connections = call.configuration.connections.all();
     let surplus = connections.iter().skip(kept_count.unwrap_or(usize::MAX));

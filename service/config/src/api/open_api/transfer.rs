@@ -87,8 +87,8 @@ struct UnrecognizedItem {
 impl ImportReport {
     /// Returns Nacos' response to a request that wrote nothing. Its status is 200.
     fn rejection_response(&self, (code, summary): ErrorKind, details: &str) -> Response {
-        let message = format!("{summary}: {details}");
-        let message = message.trim_end_matches([':', ' ']);
+        let joined = format!("{summary}: {details}");
+        let message = joined.trim_end_matches([':', ' ']);
         let body = envelope_response(code, Some(message), self);
         (Extension(Code::BadParameter), body).into_response()
     }
@@ -114,9 +114,11 @@ async fn find_items_by_id(
     ids: &BTreeSet<u64>,
 ) -> Result<BTreeMap<u64, (Key, Arc<Item>)>, Error> {
     let scan = || {
-        let items = call.configuration.scan(&call.caller);
-        let items = items.filter(|(_, item)| item.live.is_some());
-        let items = items.map(|(key, item)| (config_id(&key), (key, item)));
+        let items = call
+            .configuration
+            .scan(&call.caller)
+            .filter(|(_, item)| item.live.is_some())
+            .map(|(key, item)| (config_id(&key), (key, item)));
         BTreeMap::from_iter(items.filter(|(id, _)| ids.contains(id)))
     };
     let scan_if_complete = || Some(scan()).filter(|items| items.len() == ids.len());
@@ -157,10 +159,12 @@ pub(super) async fn export_configs(call: OpenApiCall) -> Reply {
         matches_names && (ids.is_empty() || has_id())
     });
 
-    let items = items.await?.into_iter();
-    let items = items.map(|(key, item)| admin::describe_live(&key, &item, true));
-    let file = export_format::write_export(items.collect());
-    let file = file.map_err(|error| Failure::new(Code::ServerError, error))?;
+    let items = items
+        .await?
+        .into_iter()
+        .map(|(key, item)| admin::describe_live(&key, &item, true));
+    let file = export_format::write_export(items.collect())
+        .map_err(|error| Failure::new(Code::ServerError, error))?;
 
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
@@ -265,9 +269,11 @@ pub(super) async fn clone_configs(call: OpenApiCall) -> Reply {
     // Null elements are ignored, and the first selection of an ID takes precedence.
     let mut selected = BTreeMap::new();
     for selection in selections.into_iter().flatten() {
-        let id = &selection.cfg_id;
-        let id = id.as_u64().or_else(|| id.as_str()?.parse().ok());
-        let id = id.ok_or_else(|| Error::invalid("the ID of a configuration must be a number"))?;
+        let id_value = &selection.cfg_id;
+        let id = id_value
+            .as_u64()
+            .or_else(|| id_value.as_str()?.parse().ok())
+            .ok_or_else(|| Error::invalid("the ID of a configuration must be a number"))?;
         selected.entry(id).or_insert(selection);
     }
 

@@ -98,12 +98,13 @@ pub(super) async fn list_executors(jobs: Jobs, call: ApiRequest) -> Reply<Execut
 
     let matches =
         source.filter(|executor| query.matches(&executor.app) || query.matches(&executor.address));
-    let matches = matches.filter(|executor| caller.may_read(&Scope::Jobs(&executor.app)));
-    let matches = matches.map(|executor| Executor {
-        is_static: !groups.addresses(&executor.app).is_empty(),
-        app: executor.app,
-        address: executor.address,
-    });
+    let matches = matches
+        .filter(|executor| caller.may_read(&Scope::Jobs(&executor.app)))
+        .map(|executor| Executor {
+            is_static: !groups.addresses(&executor.app).is_empty(),
+            app: executor.app,
+            address: executor.address,
+        });
 
     let page = query.page(matches.collect());
     Ok(Json(ExecutorList {

@@ -292,8 +292,8 @@ async fn get_due_times(jobs: Jobs, call: ApiRequest) -> Reply<DueTimes> {
         JobTime::Millis(ms) => Value::from(ms),
         JobTime::Text(text) => text.parse::<u64>().map_or(text.into(), Value::from),
     });
-    let once = serde_json::from_value(serde_json::json!({ "at": at }));
-    let once = once.map_err(|error| ApiError::invalid_field("at", error))?;
+    let parsed = serde_json::from_value(serde_json::json!({ "at": at }));
+    let once = parsed.map_err(|error| ApiError::invalid_field("at", error))?;
 
     let mut schedule = Schedule {
         cron,

@@ -229,8 +229,8 @@ pub(in crate::api) async fn find_run(jobs: &Jobs, id: u64) -> Result<Run, ApiErr
     }
     let missing = || ApiError::missing("run", id);
     let archive = jobs.archive().cloned().ok_or_else(missing)?;
-    let record = tokio::task::spawn_blocking(move || archive.get(&id.to_string())).await;
-    let record = record
+    let record = tokio::task::spawn_blocking(move || archive.get(&id.to_string()))
+        .await
         .map_err(ApiError::internal)?
         .map_err(ApiError::internal)?;
     serde_json::from_slice(&record.ok_or_else(missing)?.value).map_err(ApiError::internal)

@@ -171,8 +171,10 @@ pub(crate) fn web_api_router(
     release: XxlRelease,
     audit: AuditHook,
 ) -> Router {
-    let paths = CHANGE_ROUTES.iter().chain(&OTHER_ROUTES);
-    let paths = paths.flat_map(|path| [(*path).to_owned(), format!("{CONTEXT_PATH}{path}")]);
+    let paths = CHANGE_ROUTES
+        .iter()
+        .chain(&OTHER_ROUTES)
+        .flat_map(|path| [(*path).to_owned(), format!("{CONTEXT_PATH}{path}")]);
     let handler = get(handle_web_request).post(handle_web_request);
     let router = paths.fold(Router::new(), |router, path| {
         router.route(&path, handler.clone())

@@ -220,8 +220,11 @@ pub(super) fn links_of_services(alerts: &[&Notification], format_text: TextForma
 
 /// Returns the lines with an alert's last release, runbook, timeline and chart, if it has them.
 fn link_lines(notification: &Notification, format_text: TextFormat) -> Vec<String> {
-    let runbook = notification.alert.annotations.get("runbook_url");
-    let runbook = runbook.map(|url| format_text(&format!("Runbook: {}", url.trim())));
+    let runbook = notification
+        .alert
+        .annotations
+        .get("runbook_url")
+        .map(|url| format_text(&format!("Runbook: {}", url.trim())));
     let release = Some(&notification.last_release)
         .filter(|it| !it.is_empty())
         .map(|it| format_text(&format!("Last release: {it}")));

@@ -283,8 +283,8 @@ impl Planner<'_> {
 
         // Only the alerts that the receiver may have seen firing are resolved.
         let ended_ids = sent_ids.iter().filter(|id| !firing.contains_key(id));
-        let resolutions = ended_ids.filter_map(|id| self.ledger.resolved.get(id));
-        let resolutions = resolutions
+        let resolutions = ended_ids
+            .filter_map(|id| self.ledger.resolved.get(id))
             .filter(|resolution| self.receiver.accepts(resolution, self.external_labels));
         let mut resolutions = Vec::from_iter(resolutions.cloned());
         let expired = self.remove_expired(&mut resolutions);

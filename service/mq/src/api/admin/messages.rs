@@ -132,8 +132,10 @@ pub(super) fn describe_message(
         .get("traceparent")
         .and_then(|header| header.split('-').nth(1))
         .filter(|id| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
-    let properties = message.properties.iter();
-    let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let properties = message
+        .properties
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
 
     Message {
         id: format_offset_id(messages, message.position),

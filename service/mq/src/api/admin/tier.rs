@@ -15,8 +15,10 @@ pub(super) async fn adopt_objects(messages: MessageLog, call: ApiRequest) -> Rep
 
     let mut response = AdoptedObjects::default();
     for log in messages.all_logs() {
-        let adoption = log.adopt_objects(request.all).await;
-        let adoption = adoption.map_err(|error| ApiError::new(ErrorCode::Unavailable, error))?;
+        let adoption = log
+            .adopt_objects(request.all)
+            .await
+            .map_err(|error| ApiError::new(ErrorCode::Unavailable, error))?;
 
         response.adopted += adoption.adopted;
         if adoption.has_more {

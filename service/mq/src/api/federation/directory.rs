@@ -252,8 +252,7 @@ impl BrokerDirectory {
     ) -> Result<(), RegistrationError> {
         self.check_capacity(name, &topics)?;
 
-        let group = self.0.get_mut(name);
-        let group = group.ok_or_else(|| {
+        let group = self.0.get_mut(name).ok_or_else(|| {
             RegistrationError::Invalid("the broker must register before its topics".to_owned())
         })?;
         if !group

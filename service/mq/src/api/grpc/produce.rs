@@ -185,8 +185,11 @@ pub(super) async fn end_transaction(
     };
 
     let result = async {
-        let position = request.transaction_id.parse().map(Position);
-        let position = position.map_err(|_| Rejection::NoHalf)?;
+        let position = request
+            .transaction_id
+            .parse()
+            .map(Position)
+            .map_err(|_| Rejection::NoHalf)?;
         if messages.find_transaction(position).await?.topic != topic {
             return Err(Rejection::NoHalf.into());
         }

@@ -52,8 +52,9 @@ pub(super) fn complete_settings(
             publishing.validate_message_type = true;
         }
         Some(PubSub::Subscription(subscription)) => {
-            let config = messages.group_definition(group);
-            let config = config.unwrap_or_else(|| GroupConfig::new(group));
+            let config = messages
+                .group_definition(group)
+                .unwrap_or_else(|| GroupConfig::new(group));
 
             subscription.fifo = Some(config.is_ordered);
             subscription.receive_batch_size = Some(RECEIVE_BATCH_SIZE);

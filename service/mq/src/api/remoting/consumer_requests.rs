@@ -95,9 +95,13 @@ pub(super) async fn query_consumer_offsets(
         // The table's keys are JSON objects that describe queues, both in the consumer's response
         // and in the broker's.
         let body = json::parse(&body).unwrap_or_default();
-        let offsets = body["messageQueueTable"].as_object().into_iter().flatten();
-        let offsets = offsets.map(|(queue, offset)| format!("{queue}:{offset}"));
-        let offsets = offsets.collect::<Vec<_>>().join(",");
+        let offsets = body["messageQueueTable"]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(queue, offset)| format!("{queue}:{offset}"))
+            .collect::<Vec<_>>()
+            .join(",");
         table.push(format!("{}:{{{offsets}}}", Value::from(client)));
     }
 

@@ -100,14 +100,16 @@ fn parse_subscription(messages: &MessageLog, data: &Value) -> Subscription {
 }
 
 fn parse_consumer(messages: &MessageLog, group: &Value) -> ConsumerSettings {
-    let subscriptions = group["subscriptionDataSet"].as_array();
-    let subscriptions = subscriptions.into_iter().flatten();
-    let subscriptions = subscriptions.map(|entry| {
-        (
-            json_text(entry, "topic").to_owned(),
-            Arc::new(parse_subscription(messages, entry)),
-        )
-    });
+    let subscriptions = group["subscriptionDataSet"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|entry| {
+            (
+                json_text(entry, "topic").to_owned(),
+                Arc::new(parse_subscription(messages, entry)),
+            )
+        });
     ConsumerSettings {
         subscriptions: subscriptions.collect::<BTreeMap<_, _>>(),
         kind: json_text(group, "consumeType").to_owned(),
@@ -184,11 +186,14 @@ pub(super) async fn lock_queues(
     ms: u64,
 ) -> HandlerResult {
     let body = request.json_body()?;
-    let queues = body["mqSet"].as_array().into_iter().flatten();
-    let queues = queues.filter_map(|queue| {
-        let number = u32::try_from(queue["queueId"].as_u64()?).ok()?;
-        Some((Name::from(json_text(queue, "topic")), number))
-    });
+    let queues = body["mqSet"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|queue| {
+            let number = u32::try_from(queue["queueId"].as_u64()?).ok()?;
+            Some((Name::from(json_text(queue, "topic")), number))
+        });
 
     let group = json_text(&body, "consumerGroup");
     check_group(group).map_err(invalid_parameter)?;

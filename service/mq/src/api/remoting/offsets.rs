@@ -49,11 +49,12 @@ pub(super) async fn query_consumer_offset(
     let committed = progress.and_then(|progress| progress.offset);
     let wants_default = request.optional_field("setZeroIfNotFound") != Some("false");
     let queue = queue.filter(|_| wants_default);
-    let offset = committed.or_else(|| initial_offset(queue?, is_subscribed, now_ms));
-    let offset = offset.ok_or_else(|| {
-        let reason = "the consumer group has no committed offset for this queue";
-        Reply::new(response::QUERY_NOT_FOUND, reason)
-    })?;
+    let offset = committed
+        .or_else(|| initial_offset(queue?, is_subscribed, now_ms))
+        .ok_or_else(|| {
+            let reason = "the consumer group has no committed offset for this queue";
+            Reply::new(response::QUERY_NOT_FOUND, reason)
+        })?;
 
     Ok(Reply::ok().with_field("offset", offset))
 }
@@ -120,8 +121,10 @@ pub(super) async fn get_earliest_store_time(
     let first = inspect_queue(messages, request, Queue::first_offset)?;
     let topic = request.text_field("topic")?;
     let number = request.parse_field("queueId")?;
-    let ms = messages.stored_ms_at(topic, number, first).await?;
-    let ms = ms.map_or(-1, |ms| ms as i64);
+    let ms = messages
+        .stored_ms_at(topic, number, first)
+        .await?
+        .map_or(-1, |ms| ms as i64);
     Ok(Reply::ok().with_field("timestamp", ms))
 }
 

@@ -46,8 +46,9 @@ impl QueueSelector {
         &self,
         state: &'a Broker,
     ) -> Result<Vec<SourceQueue<'a>>, ChangeError> {
-        let topic = state.topic(&self.topic);
-        let topic = topic.ok_or_else(|| Rejection::NoTopic(self.topic.clone()))?;
+        let topic = state
+            .topic(&self.topic)
+            .ok_or_else(|| Rejection::NoTopic(self.topic.clone()))?;
         if topic.config.perm & READABLE == 0 {
             return Err(Rejection::NotReadable(self.topic.clone()).into());
         }

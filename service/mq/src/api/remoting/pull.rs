@@ -409,8 +409,9 @@ async fn read_matching_messages(
             break;
         }
 
-        let message = messages.read_for_delivery(&pull.topic, pull.queue, offset, position);
-        let message = message.await;
+        let message = messages
+            .read_for_delivery(&pull.topic, pull.queue, offset, position)
+            .await;
         if message.is_err() && count > 0 {
             // The consumer receives the readable messages now, and the error with its next pull.
             next = offset;

@@ -82,8 +82,10 @@ fn authorize_request(key: &QueueKey, request: &Request) -> Result<(), AccessErro
         code::BATCH_ACK_MESSAGE => (batch_ack::parse_acks(&request.body).iter().flatten())
             .try_for_each(|ack| authorize_receipt(key, &ack.group, &ack.topic)),
         code::GET_CONSUME_STATS => {
-            let topics = field("topicList").split(';').chain([field("topic")]);
-            let topics = topics.filter(|topic| !topic.is_empty());
+            let topics = field("topicList")
+                .split(';')
+                .chain([field("topic")])
+                .filter(|topic| !topic.is_empty());
             authorize_consumer(key, field("consumerGroup"), topics)
         }
         code::GET_CONSUMER_LIST_BY_GROUP | code::GET_CONSUMER_CONNECTION_LIST => {

@@ -50,8 +50,13 @@ impl Member {
 
 impl Identity for Member {
     fn host(&self) -> Cow<'_, str> {
-        let reported = self.id.split('@').next().unwrap_or_default();
-        let reported = reported.trim_matches(['[', ']']).parse();
+        let reported = self
+            .id
+            .split('@')
+            .next()
+            .unwrap_or_default()
+            .trim_matches(['[', ']'])
+            .parse();
         let address: IpAddr = reported.unwrap_or(self.peer);
         address.to_canonical().to_string().into()
     }

@@ -90,8 +90,11 @@ impl MessageLog {
             }
 
             let is_in_base = |it: &Member| !it.is_broadcasting && routing.place(it).is_in_base();
-            let remote = self.fetch_remote_members(groups).await.into_iter();
-            let remote = remote.map(|(group, members)| (group, members.iter().any(is_in_base)));
+            let remote = self
+                .fetch_remote_members(groups)
+                .await
+                .into_iter()
+                .map(|(group, members)| (group, members.iter().any(is_in_base)));
             *self.consumer_routing().has_remote_base.lock() = remote.collect();
 
             if has_lanes {

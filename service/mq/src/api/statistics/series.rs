@@ -86,8 +86,9 @@ impl CounterSeries {
     pub(super) fn growth(&self, now_ms: u64, period: Duration) -> Growth {
         let from_ms = now_ms.saturating_sub(period.as_millis() as u64);
         let samples = self.samples.iter().flatten();
-        let start = samples.min_by_key(|sample| sample.time_ms.abs_diff(from_ms));
-        let start = start.unwrap_or(&self.current);
+        let start = samples
+            .min_by_key(|sample| sample.time_ms.abs_diff(from_ms))
+            .unwrap_or(&self.current);
 
         let sum = self.current.sum.saturating_sub(start.sum);
         let additions = self.current.additions.saturating_sub(start.additions);

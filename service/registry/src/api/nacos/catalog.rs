@@ -186,8 +186,10 @@ pub(in crate::api) async fn list_catalog_services(
     names.cold_sort();
     names.dedup();
 
-    let namespaces = BTreeSet::from_iter(names.iter().map(|name| name.namespace_id()));
-    let namespaces = namespaces.into_iter().map(str::to_owned).collect();
+    let namespaces = BTreeSet::from_iter(names.iter().map(|name| name.namespace_id()))
+        .into_iter()
+        .map(str::to_owned)
+        .collect();
 
     names.retain(|name| {
         filter

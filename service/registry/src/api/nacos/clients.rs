@@ -102,8 +102,9 @@ impl RegistryContext {
         let leases = nacos.leases.borrow();
         let udp = nacos.udp.borrow();
         let persistent = nacos.persistent.borrow();
-        let views = grpc.client_views().chain(leases.client_views());
-        let views = views
+        let views = grpc
+            .client_views()
+            .chain(leases.client_views())
             .chain(udp.client_views())
             .chain(persistent.client_views());
         views

@@ -81,8 +81,10 @@ pub(super) fn without_sofa_weight(data: &str) -> String {
     let weight = edit::split_instance_data(data)
         .1
         .find(|(name, _)| *name == SOFA_WEIGHT);
-    let weight = weight.and_then(|(_, weight)| weight?.parse().ok());
-    let weight = weight.unwrap_or(SOFA_DEFAULT_WEIGHT) / SOFA_DEFAULT_WEIGHT;
+    let weight = weight
+        .and_then(|(_, weight)| weight?.parse().ok())
+        .unwrap_or(SOFA_DEFAULT_WEIGHT)
+        / SOFA_DEFAULT_WEIGHT;
     let edit = [
         (SOFA_WEIGHT.to_owned(), Parameter::Absent),
         (WEIGHT.to_owned(), Parameter::Value(weight.to_string())),
@@ -98,8 +100,9 @@ impl NacosName {
         metadata: &BTreeMap<String, Option<String>>,
     ) -> (String, Parameter) {
         if self.sofa_interface().is_some() {
-            let base_weight = metadata.get(SOFA_WEIGHT);
-            let base_weight = base_weight.and_then(|text| text.as_ref()?.parse().ok());
+            let base_weight = metadata
+                .get(SOFA_WEIGHT)
+                .and_then(|text| text.as_ref()?.parse().ok());
             let weight = (base_weight.unwrap_or(SOFA_DEFAULT_WEIGHT) * weight).round();
             (SOFA_WEIGHT.to_owned(), Parameter::Value(weight.to_string()))
         } else if weight == 1.0 {

@@ -87,8 +87,9 @@ impl RegistryHttp {
     /// Removes expired edits, unless they have been changed since.
     pub(super) async fn remove_edits(self, expired: Vec<(ServiceName, Version)>) {
         for (setting, version) in expired {
-            let removal = SettingChange::new(setting, None).ok();
-            let removal = removal.map(|removal| removal.if_version(Some(version)));
+            let removal = SettingChange::new(setting, None)
+                .ok()
+                .map(|removal| removal.if_version(Some(version)));
             // After a failure, the remaining edits expire again.
             if self.settings.submit(removal).await.is_err() {
                 return;
@@ -185,8 +186,8 @@ impl RegistryContext {
         edits.next_sweep = now + retention / SWEEPS_PER_RETENTION;
         for (service, service_edits) in &mut edits.services {
             let name = NacosName::from_service(service);
-            let hosts = registry.edited_instances(service);
-            let hosts = hosts
+            let instances = registry.edited_instances(service);
+            let hosts = instances
                 .iter()
                 .filter_map(|(_, data)| name.decode_instance(data));
             let present: BTreeSet<Endpoint> = hosts

@@ -88,8 +88,10 @@ impl GrpcClients {
                 })
             });
 
-            let subscribed = client.subscribed.values().flatten();
-            let subscribed = subscribed
+            let subscribed = client
+                .subscribed
+                .values()
+                .flatten()
                 .map(|(name, selection)| (NacosName::clone(name), selection.clusters.clone()));
 
             let peer = &client.peer;
@@ -286,8 +288,8 @@ impl RegistryContext {
         let viewpoint = self.registry.borrow().viewpoint(connection);
         let (class, content) = match request {
             Request::Subscribe(query) => {
-                let name = NacosName::new(&query.namespace, &query.group_name, &query.service_name);
-                let name = name.authorize_read(caller)?;
+                let name = NacosName::new(&query.namespace, &query.group_name, &query.service_name)
+                    .authorize_read(caller)?;
                 let selection = Selection {
                     clusters: query.clusters,
                     healthy_only: false,

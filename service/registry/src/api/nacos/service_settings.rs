@@ -140,8 +140,9 @@ pub(in crate::api) async fn put_health_check(http: RegistryHttp, call: ApiReques
         port,
     } = call.json()?;
     validate_cluster(&cluster)?;
-    let checker = checker.map(|checker| Checker::parse(&checker.to_string()));
-    let checker = checker.transpose()?;
+    let checker = checker
+        .map(|checker| Checker::parse(&checker.to_string()))
+        .transpose()?;
 
     if !hosts.iter().any(|host| host.cluster_name == cluster) {
         return Err(ApiError::missing("cluster", cluster));

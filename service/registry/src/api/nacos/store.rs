@@ -51,8 +51,9 @@ impl RegistryHttp {
             let new = change(old)?;
 
             if new.as_deref() != old {
-                let write = SettingChange::new(name.clone(), new).map_err(ApiError::invalid)?;
-                let write = write.if_version(current.map(|current| current.version));
+                let write = SettingChange::new(name.clone(), new)
+                    .map_err(ApiError::invalid)?
+                    .if_version(current.map(|current| current.version));
                 let response = self.settings.submit_repeatedly(Some(write), LOG_TIMEOUT);
                 let rejection = response.await.map_err(ApiError::server_error)?;
                 if rejection == VERSION_CONFLICT {

@@ -94,8 +94,10 @@ impl UdpSubscribers {
 
     fn acknowledge(&mut self, packet: &[u8]) -> Option<()> {
         let ack: Value = serde_json::from_slice(packet).ok()?;
-        let id = &ack["lastRefTime"];
-        let id = id.as_u64().or_else(|| id.as_str()?.parse().ok())?;
+        let id_value = &ack["lastRefTime"];
+        let id = id_value
+            .as_u64()
+            .or_else(|| id_value.as_str()?.parse().ok())?;
         let subscriber = self
             .subscribers
             .get_mut(&ConnectionId(id >> SEQUENCE_BITS))?;

@@ -79,8 +79,9 @@ impl MetricFamilies {
                 "gauge"
             };
             let series = family.series.iter().map(|(labels, sample)| {
-                let labels = labels.iter();
-                let labels = labels.map(|(key, value)| (key.as_str(), value.clone()));
+                let labels = labels
+                    .iter()
+                    .map(|(key, value)| (key.as_str(), value.clone()));
                 (labels.collect(), sample.value)
             });
             text.family(

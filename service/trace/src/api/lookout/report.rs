@@ -111,8 +111,10 @@ impl ReportedMetric {
             ))
         };
 
-        let tags = tags.into_iter().flatten();
-        let tags = tags.filter(|(name, _)| !TRANSPORT_TAGS.contains(&name.as_str()));
+        let tags = tags
+            .into_iter()
+            .flatten()
+            .filter(|(name, _)| !TRANSPORT_TAGS.contains(&name.as_str()));
         let mut labels = Vec::from_iter(tags.filter_map(to_label));
         labels.sort();
         labels.dedup_by(|next, first| next.0 == first.0);

@@ -67,8 +67,11 @@ impl StepLengths {
     }
 
     pub(super) fn step_ms(&self, instance: &str, metric: &ReportedMetric) -> i64 {
-        let evidence = self.0.get(&schedule_key(instance, metric));
-        let evidence = evidence.copied().unwrap_or_default();
+        let evidence = self
+            .0
+            .get(&schedule_key(instance, metric))
+            .copied()
+            .unwrap_or_default();
         let default_ms = default_step_ms(metric);
         let contradicts_default = evidence.divisor_ms % default_ms != 0;
 

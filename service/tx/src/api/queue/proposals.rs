@@ -250,8 +250,11 @@ impl RequestQueue {
         let queue = self.clone();
         tokio::task::spawn_local(async move {
             let id = transaction.to_string();
-            let record = tokio::task::spawn_blocking(move || archive.get(&id)).await;
-            let record = record.ok().and_then(Result::ok).flatten();
+            let record = tokio::task::spawn_blocking(move || archive.get(&id))
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .flatten();
             let ended = record.and_then(|record| Some(Global::from_bytes(&record.value)?.0));
 
             if ended.is_some_and(|ended| ended.status == GlobalStatus::Committed) {

@@ -48,8 +48,8 @@ pub(super) async fn plan_access_keys(
 
     let mut accounts = Vec::new();
     for path in &arguments.acl_files {
-        let file = version_1::parse_acl_file(&read_text(path)?);
-        let file = file.map_err(|error| Error::AclFile(path.clone(), error))?;
+        let file = version_1::parse_acl_file(&read_text(path)?)
+            .map_err(|error| Error::AclFile(path.clone(), error))?;
         if file.has_global_addresses {
             let omission = "globalWhiteRemoteAddresses; those clients need an access key";
             plan.add_remaining("file", &path.display(), State::Omitted(omission.to_owned()));
@@ -156,12 +156,17 @@ fn read_users(path: &Path) -> io::Result<BTreeMap<String, String>> {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         other => other?,
     };
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-    let lines = lines.filter(|line| !line.is_empty()).map(|line| {
-        let parts = line.split_once(char::is_whitespace);
-        let (name, definition) = parts.ok_or_else(|| io::Error::other("a line has no secret"))?;
-        Ok((name.to_owned(), definition.trim().to_owned()))
-    });
+    let lines = text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .map(|line| {
+            let parts = line.split_once(char::is_whitespace);
+            let (name, definition) =
+                parts.ok_or_else(|| io::Error::other("a line has no secret"))?;
+            Ok((name.to_owned(), definition.trim().to_owned()))
+        });
     lines.collect()
 }
 

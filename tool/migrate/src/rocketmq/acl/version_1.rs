@@ -25,8 +25,8 @@ pub(super) struct AclFile {
 }
 
 pub(super) fn parse_acl_file(text: &str) -> Result<AclFile, AclFileError> {
-    let root = diwan_core_document::parse(text, true);
-    let root = root.map_err(|error| AclFileError::Syntax(error.line, error.problem))?;
+    let root = diwan_core_document::parse(text, true)
+        .map_err(|error| AclFileError::Syntax(error.line, error.problem))?;
     let addresses = root.get("globalWhiteRemoteAddresses");
     if addresses.is_none() && root.get("accounts").is_none() {
         return Err(AclFileError::Content(root.line, "the key accounts"));

@@ -57,8 +57,7 @@ impl OverrideItem {
         };
 
         let names = |list: &str, key: &str| {
-            let exact = texts_at(node, list).into_iter();
-            let exact = exact.map(|name| {
+            let exact = texts_at(node, list).into_iter().map(|name| {
                 Ok(if name == "*" {
                     StringMatch::Any
                 } else {

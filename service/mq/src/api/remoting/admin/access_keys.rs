@@ -89,8 +89,10 @@ pub(super) fn get_or_list_acls(messages: &MessageLog, request: &Request) -> Hand
     let filter = |name| request.optional_field(name).unwrap_or_default();
     let keys = messages.settings().users.permissions().into_iter();
     let mut acls = keys.map(|(name, permissions)| {
-        let entries = permissions.iter().map(|it| PolicyEntry::new(it));
-        let entries = entries.filter(|it| it.resource.contains(filter("resourceFilter")));
+        let entries = permissions
+            .iter()
+            .map(|it| PolicyEntry::new(it))
+            .filter(|it| it.resource.contains(filter("resourceFilter")));
         Acl {
             subject: format!("User:{name}"),
             policies: [Policy {

@@ -70,22 +70,25 @@ fn consumers_of_group(messages: &MessageLog, group: &str) -> Vec<(Connection, Co
         Some((Connection::from_member((&id, &member)), member.consumer?))
     });
 
-    let grpc = messages.grpc_clients().consumers(group).into_iter();
-    let grpc = grpc.map(|client| {
-        let connection = Connection {
-            client_id: client.id,
-            client_addr: client.peer.to_string(),
-            language: "OTHER",
-            version: GRPC_VERSION,
-        };
-        let consumer = ConsumerSettings {
-            subscriptions: client.subscriptions,
-            kind: "CONSUME_PASSIVELY".to_owned(),
-            model: "CLUSTERING".to_owned(),
-            from_where: "CONSUME_FROM_LAST_OFFSET".to_owned(),
-        };
-        (connection, consumer)
-    });
+    let grpc = messages
+        .grpc_clients()
+        .consumers(group)
+        .into_iter()
+        .map(|client| {
+            let connection = Connection {
+                client_id: client.id,
+                client_addr: client.peer.to_string(),
+                language: "OTHER",
+                version: GRPC_VERSION,
+            };
+            let consumer = ConsumerSettings {
+                subscriptions: client.subscriptions,
+                kind: "CONSUME_PASSIVELY".to_owned(),
+                model: "CLUSTERING".to_owned(),
+                from_where: "CONSUME_FROM_LAST_OFFSET".to_owned(),
+            };
+            (connection, consumer)
+        });
 
     remoting.chain(grpc).collect()
 }
@@ -175,17 +178,20 @@ pub(super) fn list_all_producers(messages: &MessageLog) -> HandlerResult {
         last_update_timestamp: u64,
     }
 
-    let groups = messages.clients().all_producers().into_iter();
-    let groups = groups.map(|(group, members)| {
-        let producers = members.into_iter().map(|(client_id, member)| Producer {
-            client_id,
-            remote_ip: member.link.peer.to_string(),
-            language: member.language,
-            version: member.version,
-            last_update_timestamp: member.heartbeat_ms,
+    let groups = messages
+        .clients()
+        .all_producers()
+        .into_iter()
+        .map(|(group, members)| {
+            let producers = members.into_iter().map(|(client_id, member)| Producer {
+                client_id,
+                remote_ip: member.link.peer.to_string(),
+                language: member.language,
+                version: member.version,
+                last_update_timestamp: member.heartbeat_ms,
+            });
+            (group, producers.collect::<Vec<_>>())
         });
-        (group, producers.collect::<Vec<_>>())
-    });
     Reply::json(&BTreeMap::from([("data", BTreeMap::from_iter(groups))]))
 }
 
@@ -213,8 +219,10 @@ pub(super) async fn query_consume_queue(messages: &MessageLog, request: &Request
     let from: u64 = request.parse_field("index")?;
     let count: u64 = request.parse_field("count")?;
     let state = messages.frozen_state();
-    let queue = state.topic(&topic).and_then(|topic| topic.queue(number));
-    let queue = queue.ok_or_else(|| topic_not_found(&topic))?;
+    let queue = state
+        .topic(&topic)
+        .and_then(|topic| topic.queue(number))
+        .ok_or_else(|| topic_not_found(&topic))?;
 
     let group = request.optional_field("consumerGroup");
     let subscription = group.and_then(|group| newest_subscription(messages, group, &topic));

@@ -192,8 +192,10 @@ pub(super) async fn query_time_spans(messages: &MessageLog, request: &Request) -
     let or_minus_one = |ms: Option<u64>| ms.map_or(-1, |ms| ms as i64);
     let mut spans = Vec::new();
     for (queue_id, queue) in topic.queues() {
-        let committed = group.and_then(|group| group.progress(name, queue_id)?.offset);
-        let committed = committed.unwrap_or(0).max(queue.first_offset());
+        let committed = group
+            .and_then(|group| group.progress(name, queue_id)?.offset)
+            .unwrap_or(0)
+            .max(queue.first_offset());
         let first_ms =
             stored_ms_at_offset(messages, (name, queue_id), Some(queue.first_offset())).await?;
         let last_ms = stored_ms_at_offset(

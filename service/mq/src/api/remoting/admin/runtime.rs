@@ -245,8 +245,9 @@ pub(super) fn get_counter_statistics(messages: &MessageLog, request: &Request) -
         ("statsHour", 3_600),
         ("statsDay", 86_400),
     ] {
-        let growth = messages.counter_growth(&counter, Duration::from_secs(seconds));
-        let growth = growth.ok_or_else(not_found)?;
+        let growth = messages
+            .counter_growth(&counter, Duration::from_secs(seconds))
+            .ok_or_else(not_found)?;
         let sum = growth.sum;
         let tps = growth.per_second;
         let avgpt = growth.average;

@@ -149,8 +149,11 @@ fn read_header(peer: &ClientConnection, request: &Request) -> Result<Registratio
         ));
     }
 
-    let members = fields.get(MEMBERS_FIELD).into_iter();
-    let members = members.flat_map(|list| list.split(',')).take(MEMBERS_MAX);
+    let members = fields
+        .get(MEMBERS_FIELD)
+        .into_iter()
+        .flat_map(|list| list.split(','))
+        .take(MEMBERS_MAX);
     let members =
         members.map(|member_address| check_name(MEMBERS_FIELD, member_address).map(str::to_owned));
     let timeout_ms = number_field(request, "heartbeatTimeoutMillis")?.unwrap_or(TIMEOUT_MS);

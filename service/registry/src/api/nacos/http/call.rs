@@ -69,8 +69,9 @@ impl FromRequest<RegistryHttp> for NamingCall {
         let caller = Extension::<Principal>::from_request_parts(&mut head, http).await;
         let Extension(caller) = caller.map_err(|error| error.into_response())?;
 
-        let path = RawPathParams::from_request_parts(&mut head, http).await;
-        let path = path.map_err(|error| error.into_response())?;
+        let path = RawPathParams::from_request_parts(&mut head, http)
+            .await
+            .map_err(|error| error.into_response())?;
 
         let peer = head
             .extensions
@@ -80,8 +81,9 @@ impl FromRequest<RegistryHttp> for NamingCall {
         let method = head.method.clone();
         let headers = std::mem::take(&mut head.headers);
 
-        let body = Bytes::from_request(Request::from_parts(head, body), http).await;
-        let body = body.map_err(|error| error.into_response())?;
+        let body = Bytes::from_request(Request::from_parts(head, body), http)
+            .await
+            .map_err(|error| error.into_response())?;
 
         let mut segments = uri.path().split('/').skip(2);
         Ok(Self {

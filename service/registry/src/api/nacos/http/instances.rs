@@ -399,8 +399,10 @@ pub(super) async fn get_instance(call: NamingCall) -> HandlerResult {
     let hosts = call.hosts(&name).await?;
     let is_in_other_cluster =
         |host: &&Instance| call.cluster().is_empty() && endpoint.has_address_of(host);
-    let host = hosts.iter().find(|host| endpoint.matches(host));
-    let host = host.or_else(|| hosts.iter().find(is_in_other_cluster));
+    let host = hosts
+        .iter()
+        .find(|host| endpoint.matches(host))
+        .or_else(|| hosts.iter().find(is_in_other_cluster));
     let mut description = json!(host.ok_or_else(|| instance_not_found_error(&name, &endpoint))?);
 
     match call.api {

@@ -235,8 +235,10 @@ pub(super) async fn get_service_detail(call: NamingCall) -> HandlerResult {
 
 pub(super) async fn get_catalog_detail(call: NamingCall) -> HandlerResult {
     let name = call.readable_name()?;
-    let service = call.service(&name).await?;
-    let service = service.ok_or_else(|| not_in_catalog_error(&name))?;
+    let service = call
+        .service(&name)
+        .await?
+        .ok_or_else(|| not_in_catalog_error(&name))?;
 
     let clusters = service.describe_clusters(|cluster, settings| {
         json!({
@@ -256,8 +258,8 @@ pub(super) async fn get_catalog_detail(call: NamingCall) -> HandlerResult {
 
 /// Lists the names of the services in a group.
 pub(super) async fn list_service_names(call: NamingCall) -> HandlerResult {
-    let group = NacosName::new(call.get("namespaceId"), call.get("groupName"), "");
-    let group = group.authorize_read(&call.caller)?;
+    let group = NacosName::new(call.get("namespaceId"), call.get("groupName"), "")
+        .authorize_read(&call.caller)?;
 
     let (key, mut page) = match call.api {
         ApiVersion::V1 => ("doms", call.page(10)?),
