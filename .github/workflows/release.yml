@@ -7,6 +7,10 @@ on:
 permissions:
   contents: read
 
+env:
+  # The projects of `diwan new` depend on this repository.
+  DIWAN_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
+
 jobs:
   test:
     uses: ./.github/workflows/ci.yml

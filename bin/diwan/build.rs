@@ -1,6 +1,11 @@
-//! Tells the binary the commit it is built from.
+//! Tells the binary the commit that it is built from, and where others can fetch that commit.
 
 use std::process::Command;
+
+#[path = "src/commands/new/remote.rs"]
+mod remote;
+
+use remote::public_url;
 
 fn main() {
     let git = |arguments: &[&str]| {
@@ -14,6 +19,28 @@ fn main() {
 
     let commit = git(&["rev-parse", "--short=12", "HEAD"]).unwrap_or_else(|| "unknown".into());
     println!("cargo::rustc-env=DIWAN_COMMIT={commit}");
+
+    // A commit that has not been pushed is of no use to others.
+    let pushed_to_origin = || {
+        git(&[
+            "branch",
+            "--remotes",
+            "--contains",
+            "HEAD",
+            "--list",
+            "origin/*",
+        ])
+        .filter(|branches| !branches.is_empty())?;
+        git(&["config", "--get", "remote.origin.url"])
+    };
+    let repository = std::env::var("DIWAN_REPOSITORY")
+        .ok()
+        .or_else(pushed_to_origin);
+    let repository = public_url(&repository.unwrap_or_default()).unwrap_or_default();
+    let full_commit = git(&["rev-parse", "HEAD"]).unwrap_or_default();
+    println!("cargo::rustc-env=DIWAN_GIT_URL={repository}");
+    println!("cargo::rustc-env=DIWAN_GIT_COMMIT={full_commit}");
+    println!("cargo::rerun-if-env-changed=DIWAN_REPOSITORY");
 
     // HEAD names a branch or a commit; its log grows with every commit and checkout.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {

@@ -62,6 +62,7 @@ mod mq_segments;
 mod mq_tier;
 mod mq_undecided;
 mod nacos_import;
+mod new_project;
 mod node_port;
 mod observe;
 mod operations;

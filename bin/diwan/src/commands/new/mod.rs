@@ -1,5 +1,7 @@
 //! `diwan new`: creates the project of an RPC service.
 
+mod remote;
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,44 +17,57 @@ pub(super) struct New {
     /// Create a Dubbo service instead of a SOFARPC service
     #[arg(long)]
     dubbo: bool,
-    /// Directory of the Diwan SDK or of a source checkout
+    /// Depend by path on this directory of the Diwan SDK, or on a source checkout
     #[arg(long, value_name = "DIR")]
     diwan: Option<PathBuf>,
+    /// Depend on the commit of this binary in this git repository, such as a mirror
+    #[arg(long, value_name = "URL", value_parser = parse_git_url, conflicts_with = "diwan")]
+    git: Option<String>,
 }
+
+/// The repository that has the commit of this binary, or an empty string if none is known.
+const GIT_URL: &str = env!("DIWAN_GIT_URL");
+const GIT_COMMIT: &str = env!("DIWAN_GIT_COMMIT");
 
 /// The path and content of each template file.
 const FILES: [(&str, &str); 7] = [
-    ("Cargo.toml", include_str!("../../template/manifest.toml")),
+    (
+        "Cargo.toml",
+        include_str!("../../../template/manifest.toml"),
+    ),
     (
         "settings.toml",
-        include_str!("../../template/settings.toml"),
+        include_str!("../../../template/settings.toml"),
     ),
-    ("src/lib.rs", include_str!("../../template/src/lib.rs")),
-    ("src/main.rs", include_str!("../../template/src/main.rs")),
+    ("src/lib.rs", include_str!("../../../template/src/lib.rs")),
+    ("src/main.rs", include_str!("../../../template/src/main.rs")),
     (
         "examples/call.rs",
-        include_str!("../../template/examples/call.rs"),
+        include_str!("../../../template/examples/call.rs"),
     ),
     (
         "tests/hello.rs",
-        include_str!("../../template/tests/hello.rs"),
+        include_str!("../../../template/tests/hello.rs"),
     ),
-    (".gitignore", include_str!("../../template/gitignore")),
+    (".gitignore", include_str!("../../../template/gitignore")),
 ];
 
 /// The files that a Dubbo project has instead.
 const DUBBO_FILES: [(&str, &str); 2] = [
     (
         "settings.toml",
-        include_str!("../../template/dubbo/settings.toml"),
+        include_str!("../../../template/dubbo/settings.toml"),
     ),
-    ("src/main.rs", include_str!("../../template/dubbo/main.rs")),
+    (
+        "src/main.rs",
+        include_str!("../../../template/dubbo/main.rs"),
+    ),
 ];
 /// The changes that a Dubbo project makes to the other files and to the instructions.
 const DUBBO_CHANGES: [(&str, &str); 5] = [
     (
-        r#""DIWAN" }"#,
-        r#""DIWAN", features = ["dubbo", "nacos", "triple"] }"#,
+        "DIWAN_SOURCE }",
+        r#"DIWAN_SOURCE, features = ["dubbo", "nacos", "triple"] }"#,
     ),
     (r#"version = "1.0")]"#, r#"version = "0.0.0")]"#),
     (
@@ -105,6 +120,8 @@ enum ProjectError {
         .searched.join(" or ")
     )]
     SdkNotFound { searched: Vec<String> },
+    #[error("--git needs the commit of this binary, which was not built in a git checkout")]
+    UnknownCommit,
     #[error("{}: {error}", .path.display())]
     Write { path: PathBuf, error: io::Error },
 }
@@ -124,6 +141,10 @@ fn parse_name(text: &str) -> Result<String, NameError> {
     Ok(text.to_owned())
 }
 
+fn parse_git_url(text: &str) -> Result<String, &'static str> {
+    remote::public_url(text).ok_or("expected a URL such as https://HOST/PATH or git@HOST:PATH")
+}
+
 impl super::RunCommand for New {
     const ABOUT: &'static str = "Create a Rust project for a SOFARPC or Dubbo service";
 
@@ -133,8 +154,18 @@ impl super::RunCommand for New {
 }
 
 /// Creates the directory `name` from the project template, and prints how to run the service.
-fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
-    let sdk = find_sdk(diwan.as_deref())?;
+fn create_project(
+    New {
+        name,
+        dubbo,
+        diwan,
+        git,
+    }: &New,
+) -> crate::Result<ExitCode> {
+    let built_from = Some(GIT_URL).filter(|url| !url.is_empty() && !GIT_COMMIT.is_empty());
+    let git_url = git.as_deref().or(built_from).filter(|_| diwan.is_none());
+    let source = dependency_source(git_url, diwan.as_deref())?;
+
     let directory = Path::new(name);
     if let Err(error) = fs::create_dir(directory) {
         return Err(match error.kind() {
@@ -145,7 +176,6 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
     }
 
     // The template is written for SOFARPC. With `--dubbo`, some strings and files are replaced.
-    let facade = sdk.join("app/diwan");
     let text_changes = if *dubbo { &DUBBO_CHANGES[..] } else { &[] };
     let adapt = |text: &str| {
         text_changes
@@ -158,20 +188,26 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
             .iter()
             .find(|(replaced, _)| *dubbo && *replaced == path);
         let text = adapt(replacement.map_or(text, |(_, text)| text))
-            // Fill in the placeholders: the path of the SDK and the three spellings of the name.
-            .replace(
-                "\"DIWAN\"",
-                &toml::Value::from(facade.display().to_string()).to_string(),
-            )
+            // Fill in the placeholders: the three spellings of the name, and the SDK.
             .replace("my-service", name)
             .replace("my_service", &name.replace('-', "_"))
-            .replace("MY_SERVICE", &name.replace('-', "_").to_uppercase());
+            .replace("MY_SERVICE", &name.replace('-', "_").to_uppercase())
+            .replace("DIWAN_SOURCE", &source);
         write_file(&directory.join(path), &text)?;
     }
 
     // The lock file pins the tested versions. Cargo removes the entries that are not needed.
-    if let Ok(versions) = fs::read_to_string(sdk.join("Cargo.lock")) {
+    if let Ok(sdk) = find_sdk(diwan.as_deref())
+        && let Ok(versions) = fs::read_to_string(sdk.join("Cargo.lock"))
+    {
         write_file(&directory.join("Cargo.lock"), &versions)?;
+    }
+
+    if git_url.is_none() && diwan.is_none() {
+        eprintln!(
+            "warning: this binary knows no git repository with its commit, so the project depends \
+             on a path and builds only on this host. To share the project, create it with --git URL"
+        );
     }
 
     let call = adapt("diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'");
@@ -179,6 +215,21 @@ fn create_project(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
         "Created {name}. Run it:\n\n  cd {name} && cargo run\n\nThen call it from another terminal:\n\n  {call}"
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the keys of the manifest's dependency that locate the SDK.
+fn dependency_source(git_url: Option<&str>, sdk: Option<&Path>) -> Result<String, ProjectError> {
+    match git_url {
+        Some(_) if GIT_COMMIT.is_empty() => Err(ProjectError::UnknownCommit),
+        Some(url) => Ok(format!(
+            "git = {}, rev = \"{GIT_COMMIT}\"",
+            toml::Value::from(url)
+        )),
+        None => {
+            let facade = find_sdk(sdk)?.join("app/diwan").display().to_string();
+            Ok(format!("path = {}", toml::Value::from(facade)))
+        }
+    }
 }
 
 /// Returns the absolute path of the SDK: the directory that the user named, the copy that is
