@@ -134,6 +134,14 @@ impl MetricsNode {
         Self::start_with_job_settings(root, id, peers, mock, "")
     }
 
+    fn start_cluster(root: &Path, size: usize, mock: &MockEndpoint) -> Vec<Self> {
+        let ids = Vec::from_iter((0..size).map(|_| free_address()));
+        Vec::from_iter(
+            ids.iter()
+                .map(|id| Self::start(root, id, &ids.join(","), mock)),
+        )
+    }
+
     fn start_with_job_settings(
         root: &Path,
         id: &str,
@@ -418,11 +426,7 @@ fn a_terminal_asks_before_all_rules_of_a_file_are_replaced() {
 fn a_new_leader_delivers_the_pending_notification_and_reports_the_lost_node() {
     let root = tempfile::tempdir().unwrap();
     let mock = MockEndpoint::start();
-    let ids = [(); 3].map(|()| free_address());
-    let mut servers = Vec::from_iter(
-        ids.iter()
-            .map(|id| MetricsNode::start(root.path(), id, &ids.join(","), &mock)),
-    );
+    let mut servers = MetricsNode::start_cluster(root.path(), 3, &mock);
     servers[0].assert_healthy(3);
 
     *mock.state() = MockState {
@@ -486,11 +490,7 @@ fn a_new_leader_delivers_the_pending_notification_and_reports_the_lost_node() {
 fn a_leader_that_was_paused_sends_nothing_without_a_majority() {
     let root = tempfile::tempdir().unwrap();
     let mock = MockEndpoint::start();
-    let ids = [(); 3].map(|()| free_address());
-    let mut servers = Vec::from_iter(
-        ids.iter()
-            .map(|id| MetricsNode::start(root.path(), id, &ids.join(","), &mock)),
-    );
+    let mut servers = MetricsNode::start_cluster(root.path(), 3, &mock);
     servers[0].node.wait_for_ready();
     servers[0].node.wait_for_upgrade();
 

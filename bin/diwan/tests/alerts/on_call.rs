@@ -91,11 +91,7 @@ fn a_silenced_alert_is_emailed_only_after_its_silence_has_ended() {
 fn prometheus_yml_applies_on_every_node_and_without_a_leader() {
     let root = tempfile::tempdir().unwrap();
     let mock = MockEndpoint::start();
-    let ids = [(); 2].map(|()| free_address());
-    let mut servers = Vec::from_iter(
-        ids.iter()
-            .map(|id| MetricsNode::start(root.path(), id, &ids.join(","), &mock)),
-    );
+    let mut servers = MetricsNode::start_cluster(root.path(), 2, &mock);
     servers[0].node.wait_for_ready();
     servers[0].node.wait_for_upgrade();
 
