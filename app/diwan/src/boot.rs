@@ -1,6 +1,21 @@
 //! Application startup and shutdown, modelled on SOFABoot.
 //!
-//! [`diwan_app_boot`] has an overview.
+//! [`#[diwan::main]`](macro@crate::main) passes an [`App`] to a function that adds services and
+//! health checks to it. The application registers its services once the checks pass, and SIGTERM
+//! stops it in order. Each part also works alone, such as the [`settings`]:
+//!
+//! ```
+//! #[derive(serde::Deserialize)]
+//! struct Settings {
+//!     pool_size: u32,
+//! }
+//!
+//! let variables = [("SHOP__POOL_SIZE".to_owned(), "16".to_owned())].into_iter();
+//! let (settings, _framework) =
+//!     diwan::boot::settings::from::<Settings>("shop", "settings.toml", "pool_size = 4", variables)?;
+//! assert_eq!(settings.pool_size, 16);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub use diwan_app_boot::{
     App, Check, CheckOptions, CheckState, Checks, Result, check, run, run_async,

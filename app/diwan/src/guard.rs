@@ -1,9 +1,25 @@
 //! Rate limiting and circuit breaking with Sentinel rules.
 //!
-//! [`diwan_app_guard`] has an overview.
+//! A [`Guard`] holds the [`Rules`] of an application, and decides whether a call of a [`Resource`]
+//! may start. [`#[diwan::guarded]`](macro@crate::guarded) makes a function such a resource.
+//!
+//! ```
+//! use diwan::guard::{Blocked, Guard, Rules};
+//!
+//! #[diwan::guarded("pay")]
+//! fn pay(cents: i64) -> Result<i64, Blocked> {
+//!     Ok(cents)
+//! }
+//! assert_eq!(pay(500), Ok(500));
+//!
+//! let no_calls = r#"{"flow": [{"resource": "pay", "count": 0}]}"#;
+//! Guard::global().set_rules(Rules::parse(no_calls)?);
+//! assert_eq!(pay(500).unwrap_err().resource.as_ref(), "pay");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub use diwan_app_guard::{
-    BreakerState, Call, Decision, Entry, Figures, Guard, Kind, Refused, Rejection, Report,
+    Blocked, BreakerState, Call, Decision, Entry, Figures, Guard, Kind, Rejection, Report,
     Resource, RuleError, RuleFile, RuleKind, Rules, Running, SystemLimit, Value,
 };
 pub use diwan_app_rpc::guard::{
@@ -17,6 +33,10 @@ pub use diwan_app_guard::Refusal;
 pub use diwan_app_guard::{
     Recorded, Recording, ReplayError, Step, Timeline, TimelineError, now_ns,
 };
+
+// Former names.
+#[doc(hidden)]
+pub use diwan_app_guard::Blocked as Refused;
 
 #[doc(hidden)]
 pub mod connect {

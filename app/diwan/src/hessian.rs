@@ -1,7 +1,24 @@
 //! Hessian serialization in two dialects: the draft used by SOFA Hessian 3.x, and the final Hessian
 //! 2.0.
 //!
-//! [`diwan_wire_hessian`] has an overview.
+//! [`#[derive(Hessian)]`](macro@crate::Hessian) implements [`Encode`] and [`Decode`] for a Rust type,
+//! and [`Value`] represents any value. No class is ever instantiated by name.
+//!
+//! ```
+//! use diwan::hessian::{Decode, Decoder, Dialect, Encode, Encoder};
+//!
+//! #[derive(Debug, PartialEq, diwan::Hessian)]
+//! #[hessian(class = "com.x.Point")]
+//! struct Point {
+//!     x: i32,
+//!     label: Option<String>,
+//! }
+//!
+//! let point = Point { x: 1, label: None };
+//! let mut bytes = Vec::new();
+//! point.encode(&mut Encoder::new(Dialect::Draft, &mut bytes));
+//! assert_eq!(Point::decode(&mut Decoder::new(&bytes)), Ok(point));
+//! ```
 
 pub use diwan_wire_hessian::{
     BigDecimal, BigInteger, Builder, Bytes, Class, ConvertError, Date, Decode, Decoder, DenyList,

@@ -27,6 +27,24 @@
 //! assert_eq!(block_on(hello.say("Ann".into()))?, "Hello, Ann!");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! `diwan new NAME` creates a project with such a service.
+//!
+//! # Features
+//!
+//! | Feature | Default | Adds |
+//! |---|---|---|
+//! | `boot` | yes | The module `boot` and `#[diwan::main]`: settings, health checks and shutdown |
+//! | `job` | yes | The module `job` and `#[diwan::job]`: an executor of scheduled jobs |
+//! | `dubbo` | no | The Dubbo2 binding of [`rpc`], and Dubbo's discovery on ZooKeeper |
+//! | `triple` | no | The Triple (gRPC) binding, with streams |
+//! | `rest` | no | The REST binding |
+//! | `nacos` | no | The module `config`, and Dubbo's discovery on Nacos and Diwan |
+//! | `mysql` | no | XA branches and the TCC fence of [`tx`], on an sqlx pool of MySQL or MariaDB |
+//! | `raft` | no | The module `raft`, which replicates a state machine of your own |
+//! | `bigdecimal` | no | Conversions between Java's decimals and those of that crate |
+//! | `rust_decimal` | no | The same conversions for `rust_decimal` |
+//! | `chrono` | no | Conversions between Java's times and those of `chrono` |
 
 #![warn(missing_docs)]
 

@@ -1,6 +1,22 @@
 //! Networking: worker threads, listeners, connections, TLS, limits and graceful shutdown.
 //!
-//! [`diwan_core_net`] has an overview.
+//! [`rpc`](crate::rpc) uses these types in its options. To serve a protocol of your own, implement
+//! [`Protocol`] and [`Session`], and pass it to [`Server::start`]. A session consumes bytes and
+//! appends to an [`Outbox`], and never touches a socket.
+//!
+//! ```
+//! use diwan::net::{ConnectionLimits, ServerOptions};
+//! use diwan::rpc::Server;
+//!
+//! let options = ServerOptions {
+//!     connections_max: 100,
+//!     limits: ConnectionLimits { in_flight_max: 8, ..ConnectionLimits::default() },
+//!     ..ServerOptions::default()
+//! };
+//! let server = Server::builder("127.0.0.1:0").options(options).start()?;
+//! assert_eq!(server.connections(), 0);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub use diwan_core_net::{
     Address, AddressFilter, ClientAuth, ClientTls, CloseReason, Connection, ConnectionLimits,
@@ -12,10 +28,14 @@ pub use diwan_core_net::{
 #[doc(hidden)]
 pub use diwan_core_net::{
     Binding, ClientStream, Curves, Dialer, Encryption, HandOver, HttpPeer, Incoming, Instruction,
-    LateAnswers, Listener, OverTls, PeerCertificates, PortCounters, Released, RequestRejection,
+    LateResponses, Listener, OverTls, PeerCertificates, PortCounters, Released, RequestRejection,
     TlsContext, TlsContextSettings, TlsContexts, TlsStream, check_issuer, find_system_roots,
     new_runtime, read_pem,
 };
+
+// Former names.
+#[doc(hidden)]
+pub use diwan_core_net::LateResponses as LateAnswers;
 
 /// Bolt server and client connections. Either side can call the other.
 pub mod bolt {

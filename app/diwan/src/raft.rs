@@ -2,6 +2,50 @@
 //!
 //! Implement [`log::StateMachine`], describe its group with [`GroupOptions`] and call [`start`].
 //! `examples/kv` is a complete program.
+//!
+//! ```
+//! use std::io;
+//!
+//! use bytes::Bytes;
+//! use diwan::raft::log::{Command, SnapshotWriter, StateMachine};
+//! use diwan::raft::protocol::{Configuration, PeerId};
+//! use diwan::raft::{GroupOptions, NodeOptions};
+//!
+//! /// Appends each command to a text, and responds with that text.
+//! struct Text(Vec<u8>);
+//!
+//! impl StateMachine for Text {
+//!     fn apply(&mut self, command: Command<'_>) -> Bytes {
+//!         self.0.extend_from_slice(command.data);
+//!         self.0.clone().into()
+//!     }
+//!
+//!     fn snapshot(&mut self) -> SnapshotWriter {
+//!         let frozen = self.0.clone();
+//!         Box::new(move |out| out.write_all(&frozen))
+//!     }
+//!
+//!     fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()> {
+//!         self.0.clear();
+//!         snapshot.read_to_end(&mut self.0).map(drop)
+//!     }
+//! }
+//!
+//! # let directory = tempfile::tempdir()?;
+//! # let data = directory.path().to_owned();
+//! # let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+//! let id: PeerId = address.parse()?;
+//! let members = Configuration::of(vec![id.clone()]);
+//! let group = GroupOptions::new("text", members, || Box::new(Text(Vec::new())));
+//! let node = diwan::raft::start(NodeOptions::new(id, data), vec![group])?;
+//!
+//! # tokio::runtime::Runtime::new()?.block_on(async {
+//! let committed = node.propose("text", "hello".into()).await?;
+//! assert_eq!(committed.answer, "hello");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! # })?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub use diwan_storage_runtime::{
     AppHandler, AttachmentChecksum, CliClient, CliError, ClusterToken, Damage, DamageKind,
@@ -21,8 +65,12 @@ pub use diwan_storage_runtime::{
 pub mod bolt {
     pub use diwan_wire_bolt::{
         Command, DecodeError, Decoded, FRAME_BYTES_MAX_DEFAULT, Frame, FrameTooLarge, FrameWriter,
-        Head, HeaderError, HeaderMap, Kind, RefusedFrame, Status, Version, decode, write_entry,
+        Head, HeaderError, HeaderMap, Kind, OversizedFrame, Status, Version, decode, write_entry,
     };
+
+    // Former names.
+    #[doc(hidden)]
+    pub use diwan_wire_bolt::OversizedFrame as RefusedFrame;
 
     #[doc(hidden)]
     pub mod fuzz {

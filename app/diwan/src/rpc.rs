@@ -1,7 +1,38 @@
 //! RPC server and client for Bolt, Dubbo2, Triple and REST. A [`Server`] publishes services and a
 //! [`Consumer`] calls them. Each [`Binding`] other than Bolt is a Cargo feature.
 //!
-//! [`diwan_app_rpc`] has an overview.
+//! [`#[diwan::service]`](macro@crate::service) generates typed wrappers for both from a trait.
+//! Consumers find their providers at a fixed address, or through the [`registry`].
+//!
+//! ```
+//! use diwan::rpc::{ConsumerOptions, Server, ServiceClient, client::block_on};
+//!
+//! #[derive(diwan::Hessian)]
+//! #[hessian(class = "com.x.Order")]
+//! pub struct Order {
+//!     price_cents: i64,
+//!     count: i32,
+//! }
+//!
+//! #[diwan::service(interface = "com.x.Billing")]
+//! pub trait Billing {
+//!     async fn total(&self, order: Order) -> i64;
+//! }
+//!
+//! struct Cashier;
+//!
+//! impl Billing for Cashier {
+//!     async fn total(&self, order: Order) -> i64 {
+//!         order.price_cents * i64::from(order.count)
+//!     }
+//! }
+//!
+//! let server = Server::builder("127.0.0.1:0").publish(BillingServer::new(Cashier)).start()?;
+//! let url = format!("bolt://{}", server.local_addr());
+//! let billing = BillingClient::direct(&url, ConsumerOptions::default())?;
+//! assert_eq!(block_on(billing.total(Order { price_cents: 250, count: 2 }))?, 500);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub use diwan_app_rpc::{
     Binding, Consumer, ConsumerOptions, Context, ErrorKind, NO_VERSION, NoException, RpcError,

@@ -1,7 +1,23 @@
 //! Distributed transactions: Seata's transaction manager (TM) and resource manager (RM). They work
 //! with Diwan and Seata coordinators.
 //!
-//! [`diwan_app_tx`] has an overview.
+//! A [`TxClient`] maintains the connections, and a [`TccAction`] is a branch that is tried and then
+//! committed or rolled back. [`XidFilter`] and [`http`] propagate the transaction to other services.
+//! [`#[diwan::transactional]`](macro@crate::transactional) commits if its function returns `Ok`:
+//!
+//! ```
+//! use diwan::rpc::client::block_on;
+//! use diwan::tx::{TransactionError, current_xid};
+//!
+//! #[diwan::transactional(name = "pay", timeout_ms = 10_000)]
+//! async fn pay() -> Result<(), TransactionError> {
+//!     println!("calls from here take part in {:?}", current_xid());
+//!     Ok(())
+//! }
+//!
+//! // The function does not run before the application has installed a `TxClient`.
+//! assert!(matches!(block_on(pay()), Err(TransactionError::NoClient)));
+//! ```
 
 pub use diwan_app_tx::{
     Branch, BranchStatus, BranchType, Counters, ExceptionCode, GlobalStatus, PrepareError,

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use diwan::guard::{Guard, GuardLayer, Refused, Rules};
+use diwan::guard::{Blocked, Guard, GuardLayer, Rules};
 use diwan::hessian::Value;
 use diwan::rpc::client::CallOptions;
 use diwan::rpc::{Consumer, ConsumerOptions, ErrorKind, Server, ServiceClient};
@@ -118,30 +118,30 @@ async fn pacing_rule_queues_calls() {
 }
 
 #[diwan::guarded("guarded-function")]
-async fn guarded(fails: bool) -> Result<u32, Refused> {
+async fn guarded(fails: bool) -> Result<u32, Blocked> {
     if fails {
-        Err(Guard::global().resource("x").refused(FLOW_REJECTION))
+        Err(Guard::global().resource("x").blocked_error(FLOW_REJECTION))
     } else {
         Ok(1)
     }
 }
 
 #[diwan::guarded("guarded-blocking")]
-fn guarded_blocking() -> Result<u32, Refused> {
+fn guarded_blocking() -> Result<u32, Blocked> {
     Ok(2)
 }
 
 #[diwan::traced]
 #[diwan::guarded("guarded-and-traced")]
-async fn traced_outside() -> Result<u32, Refused> {
+async fn traced_outside() -> Result<u32, Blocked> {
     Ok(3)
 }
 
 #[diwan::guarded("guarded-and-traced")]
 #[diwan::traced("by another name")]
-fn traced_inside(fails: bool) -> Result<u32, Refused> {
+fn traced_inside(fails: bool) -> Result<u32, Blocked> {
     if fails {
-        Err(Guard::global().resource("x").refused(FLOW_REJECTION))
+        Err(Guard::global().resource("x").blocked_error(FLOW_REJECTION))
     } else {
         Ok(4)
     }
@@ -192,7 +192,7 @@ async fn rules_apply_to_guarded_functions_and_layers() {
 
     let mut layered = ServiceBuilder::new()
         .layer(GuardLayer::new("guarded-layer"))
-        .service(service_fn(async |number: u32| Ok::<_, Refused>(number)));
+        .service(service_fn(async |number: u32| Ok::<_, Blocked>(number)));
     assert_eq!(layered.ready().await.unwrap().call(7).await.unwrap(), 7);
 
     let mut refused = 0;

@@ -12,7 +12,7 @@ use crate::state::{Call, Rejection};
 /// Error returned when a rule blocks a call. The call was not executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{resource} was blocked by a {} rule and not executed; retry after {:?}", .refusal.kind, .refusal.retry_after)]
-pub struct Refused {
+pub struct Blocked {
     /// Name of the blocked resource.
     pub resource: Arc<str>,
     /// The rule that blocked the call, and the suggested retry delay.
@@ -68,7 +68,7 @@ impl Resource {
         &'a self,
         call: Call<'a>,
         sleep: impl Fn(Duration) -> F,
-    ) -> Result<Running<'a>, Refused> {
+    ) -> Result<Running<'a>, Blocked> {
         self.enter_at(call, &mut now_ns(), sleep).await
     }
 
@@ -83,13 +83,13 @@ impl Resource {
         call: Call<'a>,
         moment_ns: &mut u64,
         sleep: impl Fn(Duration) -> F,
-    ) -> Result<Running<'a>, Refused> {
+    ) -> Result<Running<'a>, Blocked> {
         let mut entry = Entry::default();
         loop {
-            match self.ask(&call, &mut entry, *moment_ns) {
+            match self.check(&call, &mut entry, *moment_ns) {
                 Decision::Pass => return Ok(self.start_running(call, entry)),
                 Decision::Wait(wait) => drop(sleep(wait).await),
-                Decision::Refused(rejection) => return Err(self.refused(rejection)),
+                Decision::Refused(rejection) => return Err(self.blocked_error(rejection)),
             }
             *moment_ns = now_ns();
         }
@@ -100,7 +100,7 @@ impl Resource {
     /// # Errors
     ///
     /// Fails if a rule blocks the call.
-    pub fn enter_blocking<'a>(&'a self, call: Call<'a>) -> Result<Running<'a>, Refused> {
+    pub fn enter_blocking<'a>(&'a self, call: Call<'a>) -> Result<Running<'a>, Blocked> {
         self.enter_blocking_at(call, &mut now_ns())
     }
 
@@ -113,13 +113,13 @@ impl Resource {
         &'a self,
         call: Call<'a>,
         moment_ns: &mut u64,
-    ) -> Result<Running<'a>, Refused> {
+    ) -> Result<Running<'a>, Blocked> {
         let mut entry = Entry::default();
         loop {
-            match self.ask(&call, &mut entry, *moment_ns) {
+            match self.check(&call, &mut entry, *moment_ns) {
                 Decision::Pass => return Ok(self.start_running(call, entry)),
                 Decision::Wait(wait) => std::thread::sleep(wait),
-                Decision::Refused(rejection) => return Err(self.refused(rejection)),
+                Decision::Refused(rejection) => return Err(self.blocked_error(rejection)),
             }
             *moment_ns = now_ns();
         }
@@ -136,10 +136,16 @@ impl Resource {
     }
 
     /// Converts a rejection into an error that includes this resource's name.
-    pub fn refused(&self, rejection: Rejection) -> Refused {
-        Refused {
+    pub fn blocked_error(&self, rejection: Rejection) -> Blocked {
+        Blocked {
             resource: self.name().clone(),
             refusal: rejection,
         }
+    }
+
+    /// The former name of [`Self::blocked_error`].
+    #[doc(hidden)]
+    pub fn refused(&self, rejection: Rejection) -> Blocked {
+        self.blocked_error(rejection)
     }
 }

@@ -174,9 +174,15 @@ impl Guard {
 
     /// Sets the host's load average and CPU usage (0 to 1) for system rules. On Linux the guard
     /// measures both itself, until this method is first called.
-    pub fn set_machine(&self, load: f64, cpu: f64) {
+    pub fn set_host_usage(&self, load: f64, cpu: f64) {
         self.0.system.lock().watcher = HostUsageSource::Application;
         self.update_host_usage(Some(load), Some(cpu));
+    }
+
+    /// The former name of [`Self::set_host_usage`].
+    #[doc(hidden)]
+    pub fn set_machine(&self, load: f64, cpu: f64) {
+        self.set_host_usage(load, cpu)
     }
 
     /// Updates the host's load and CPU usage. `None` leaves a value unchanged.
@@ -318,8 +324,14 @@ impl Resource {
     }
 
     /// Returns true if a rule or a recording needs the call's arguments.
-    pub fn looks_at_arguments(&self) -> bool {
+    pub fn needs_arguments(&self) -> bool {
         self.cell.has_arguments.load(Relaxed)
+    }
+
+    /// The former name of [`Self::needs_arguments`].
+    #[doc(hidden)]
+    pub fn looks_at_arguments(&self) -> bool {
+        self.needs_arguments()
     }
 
     /// Returns the resource name.
@@ -332,7 +344,7 @@ impl Resource {
     /// A call that has to wait must check again with the same `entry`. A call that passes must
     /// report its [end](Self::end).
     #[inline]
-    pub fn ask(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
+    pub fn check(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
         if !entry.has_checked {
             entry.has_checked = true;
             entry.began_ns = now_ns;
@@ -357,6 +369,12 @@ impl Resource {
         }
 
         self.check_after_wait(call, entry, now_ns)
+    }
+
+    /// The former name of [`Self::check`].
+    #[doc(hidden)]
+    pub fn ask(&self, call: &Call<'_>, entry: &mut Entry, now_ns: u64) -> Decision {
+        self.check(call, entry, now_ns)
     }
 
     #[inline(never)]

@@ -40,7 +40,7 @@ mod window;
 pub use breaker::BreakerState;
 pub use diwan_core_call::now_ns;
 pub use diwan_wire_sentinel::rules::{RuleError, RuleKind};
-pub use enter::{Refused, Running};
+pub use enter::{Blocked, Running};
 pub use file::RuleFile;
 pub use guard::{Decision, Entry, Guard, Report, Resource};
 pub use record::Recorded;

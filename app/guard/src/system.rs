@@ -40,7 +40,7 @@ pub(crate) enum HostUsageSource {
     None,
     /// The guard's monitoring thread.
     Monitor,
-    /// The application, through `Guard::set_machine`.
+    /// The application, through `Guard::set_host_usage`.
     Application,
 }
 

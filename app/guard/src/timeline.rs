@@ -143,7 +143,7 @@ impl SimulatedCall {
         events: &mut EventQueue,
     ) -> Option<String> {
         let call = step.to_call(&self.arguments);
-        match self.resource.ask(&call, &mut self.entry, now) {
+        match self.resource.check(&call, &mut self.entry, now) {
             Decision::Wait(wait) => {
                 events.schedule(
                     now.saturating_add(wait.as_nanos() as u64),

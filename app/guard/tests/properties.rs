@@ -29,7 +29,7 @@ proptest! {
         for (gap, ..) in calls {
             now += gap;
             let mut entry = Entry::default();
-            if resource.ask(&Call::default(), &mut entry, now * NS_PER_MS) == Decision::Pass {
+            if resource.check(&Call::default(), &mut entry, now * NS_PER_MS) == Decision::Pass {
                 resource.end(&Call::default(), &entry, now * NS_PER_MS, false);
                 passed.push(now);
             }
@@ -49,7 +49,7 @@ proptest! {
         let mut last = 0;
         for (gap, ..) in calls {
             now += gap;
-            let begins = match resource.ask(&Call::default(), &mut Entry::default(), now * NS_PER_MS) {
+            let begins = match resource.check(&Call::default(), &mut Entry::default(), now * NS_PER_MS) {
                 Decision::Refused(_) => continue,
                 Decision::Pass => now * NS_PER_MS,
                 Decision::Wait(wait) => {
@@ -80,13 +80,13 @@ proptest! {
             }
             let was_open = breaker_state(&guard) == "Open";
             let mut entry = Entry::default();
-            let passed = resource.ask(&Call::default(), &mut entry, now * NS_PER_MS) == Decision::Pass;
+            let passed = resource.check(&Call::default(), &mut entry, now * NS_PER_MS) == Decision::Pass;
             if passed {
                 running.push((now + lasts, fails, entry));
             }
             if was_open && passed {
                 prop_assert_eq!(breaker_state(&guard), "HalfOpen");
-                let second = resource.ask(&Call::default(), &mut Entry::default(), now * NS_PER_MS);
+                let second = resource.check(&Call::default(), &mut Entry::default(), now * NS_PER_MS);
                 prop_assert!(matches!(second, Decision::Refused(_)));
             }
         }
@@ -146,7 +146,8 @@ fn invalid_rules_are_reported_and_extreme_rules_still_work() {
         .collect();
     let guard = guard_with_rules(&format!(r#"{{"flow": [{}]}}"#, many_rules.join(",")));
     let resource = guard.resource("r99999");
-    let check_at = |ms: u64| resource.ask(&Call::default(), &mut Entry::default(), ms * NS_PER_MS);
+    let check_at =
+        |ms: u64| resource.check(&Call::default(), &mut Entry::default(), ms * NS_PER_MS);
     assert_eq!(check_at(1_700_000_000_000), Decision::Pass);
     assert!(matches!(check_at(1_700_000_000_001), Decision::Refused(_)));
 
@@ -166,6 +167,6 @@ fn a_million_distinct_argument_values_all_pass() {
             ..Call::default()
         };
         let mut entry = Entry::default();
-        assert_eq!(resource.ask(&call, &mut entry, NS_PER_MS), Decision::Pass);
+        assert_eq!(resource.check(&call, &mut entry, NS_PER_MS), Decision::Pass);
     }
 }

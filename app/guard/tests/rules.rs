@@ -16,7 +16,7 @@ fn guard_with_rules(rules: &str) -> Guard {
 
 fn call_passes(resource: &Resource, call: &Call<'_>, now_ns: u64) -> bool {
     let mut entry = Entry::default();
-    let decision = resource.ask(call, &mut entry, now_ns);
+    let decision = resource.check(call, &mut entry, now_ns);
     if decision == Decision::Pass {
         resource.end(call, &entry, now_ns, false);
     }
@@ -152,7 +152,7 @@ fn watched_file_reloads_rules_and_starts_cpu_monitoring() {
     std::fs::write(&file, r#"{"system": [{"highestCpuUsage": 0}]}"#).unwrap();
     if cfg!(target_os = "linux") {
         eventually("the CPU limit to block calls", || !is_passing());
-        guard.set_machine(0.0, 0.0);
+        guard.set_host_usage(0.0, 0.0);
         eventually("the reported CPU usage to apply", is_passing);
     }
 }

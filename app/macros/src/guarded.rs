@@ -40,7 +40,7 @@ pub(crate) fn expand_with_span(
     })?;
 
     let ReturnType::Type(_, output) = &item.sig.output else {
-        let message = "a guarded function must return a `Result` whose error implements `From<diwan::guard::Refused>`";
+        let message = "a guarded function must return a `Result` whose error implements `From<diwan::guard::Blocked>`";
         return Err(Error::new_spanned(&item.sig.ident, message));
     };
 

@@ -57,7 +57,7 @@ pub fn service(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// Applies the rules of the named resource to a function.
 ///
 /// The function must return a `Result`. If a rule blocks the call, the error is converted from
-/// `diwan::guard::Refused`. An `Err` from the function counts as a failure for circuit breakers.
+/// `diwan::guard::Blocked`. An `Err` from the function counts as a failure for circuit breakers.
 ///
 /// ```text
 /// #[diwan::guarded("pay")]

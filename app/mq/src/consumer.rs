@@ -37,15 +37,15 @@ const FLAG_SUBSCRIPTION: i32 = 4;
 /// Error that a message handler returns to have the message redelivered later. Any error type
 /// converts into it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused(pub String);
+pub struct HandlerFailure(pub String);
 
-impl<E: std::error::Error> From<E> for Refused {
+impl<E: std::error::Error> From<E> for HandlerFailure {
     fn from(error: E) -> Self {
         Self(error.to_string())
     }
 }
 
-type HandlerFuture = Pin<Box<dyn Future<Output = Result<(), Refused>> + Send>>;
+type HandlerFuture = Pin<Box<dyn Future<Output = Result<(), HandlerFailure>> + Send>>;
 type Handler = dyn Fn(ReceivedMessage) -> HandlerFuture + Send + Sync;
 
 struct ConsumerState {
@@ -97,7 +97,7 @@ impl Consumer {
         handler: impl Fn(ReceivedMessage) -> F + Send + Sync + 'static,
     ) -> Result<Self, MqError>
     where
-        F: Future<Output = Result<(), Refused>> + Send + 'static,
+        F: Future<Output = Result<(), HandlerFailure>> + Send + 'static,
     {
         options.validate(group)?;
 
@@ -413,7 +413,7 @@ impl ConsumerState {
         let physical_offset = message.physical_offset;
         let topic = message.topic.clone();
         let id = message.id.clone();
-        let Err(Refused(why)) = (self.handler)(message).await else {
+        let Err(HandlerFailure(why)) = (self.handler)(message).await else {
             return Ok(());
         };
 

@@ -42,7 +42,7 @@ mod producer;
 mod unwind_safety;
 
 pub use admin::AdminConnection;
-pub use consumer::{Consumer, Refused};
+pub use consumer::{Consumer, HandlerFailure};
 pub use error::MqError;
 pub use message::{Message, ReceivedMessage};
 pub use options::{Access, MqOptions, StartAt};

@@ -128,7 +128,7 @@ impl Producer {
     /// # Errors
     ///
     /// Fails if the topic does not exist or one of its brokers is unreachable.
-    pub async fn attend(&self, topic: &str) -> Result<(), MqError> {
+    pub async fn register_for_checks(&self, topic: &str) -> Result<(), MqError> {
         let route = self.client.route(topic, false).await?;
         for broker in &route.brokers {
             if let Some(address) = broker.addresses.get(&0) {
@@ -136,6 +136,12 @@ impl Producer {
             }
         }
         Ok(())
+    }
+
+    /// The former name of [`Self::register_for_checks`].
+    #[doc(hidden)]
+    pub async fn attend(&self, topic: &str) -> Result<(), MqError> {
+        self.register_for_checks(topic).await
     }
 
     /// Sends a message and waits until it is stored. A retry after a lost response can store the

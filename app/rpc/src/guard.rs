@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
-use diwan_app_guard::{Call, Decision, Entry, Guard, Refused, Resource, Running, Value};
+use diwan_app_guard::{Blocked, Call, Decision, Entry, Guard, Resource, Running, Value};
 use diwan_app_trace::Operation;
 use diwan_core_call::{Outcome, Record, now_ns};
 use diwan_core_metrics::{CallMeter, Meter, Side};
@@ -74,7 +74,7 @@ impl MethodResources {
 
     /// Returns true if either resource needs the call's arguments.
     pub(crate) fn need_arguments(&self) -> bool {
-        self.0.iter().any(Resource::looks_at_arguments)
+        self.0.iter().any(Resource::needs_arguments)
     }
 }
 
@@ -148,18 +148,18 @@ impl<R: AsRef<MethodResources>> GuardedCall<R> {
 
     /// Checks the resources that the call has not passed yet. Returns `None` if it passes, or the
     /// delay before the next check if it is queued.
-    pub(crate) fn check_rules(&mut self, now_ns: u64) -> Result<Option<Duration>, Refused> {
+    pub(crate) fn check_rules(&mut self, now_ns: u64) -> Result<Option<Duration>, Blocked> {
         self.checked_ns = now_ns;
         let MethodResources(resources, _, calls) = self.resources.as_ref();
         let call = self.details.call(&resources[1]);
 
         while let Some(resource) = resources.get(self.passed) {
-            match resource.ask(&call, &mut self.entries[self.passed], now_ns) {
+            match resource.check(&call, &mut self.entries[self.passed], now_ns) {
                 Decision::Pass => self.passed += 1,
                 Decision::Wait(wait) => return Ok(Some(wait)),
                 Decision::Refused(rejection) => {
                     calls.record(&self.blocked_record());
-                    return Err(resource.refused(rejection));
+                    return Err(resource.blocked_error(rejection));
                 }
             }
         }
@@ -243,7 +243,7 @@ impl<R: AsRef<MethodResources>> Drop for GuardedCall<R> {
 }
 
 /// Formats the error message for a blocked call.
-pub(crate) fn blocked_message(refused: &Refused) -> String {
+pub(crate) fn blocked_message(refused: &Blocked) -> String {
     let ms = refused.refusal.retry_after.as_millis();
     format!("{BLOCKED_PREFIX}: retry after {ms} ms: {refused}")
 }
@@ -262,8 +262,8 @@ pub(crate) fn retry_after(message: &str) -> Option<Duration> {
 ///
 /// # Errors
 ///
-/// Returns the error of `work`, or [`Refused`] if a rule blocks the call.
-pub async fn run<T, E: From<Refused>>(
+/// Returns the error of `work`, or [`Blocked`] if a rule blocks the call.
+pub async fn run<T, E: From<Blocked>>(
     resource: &Resource,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
@@ -271,7 +271,7 @@ pub async fn run<T, E: From<Refused>>(
 }
 
 /// Like `run`, but starts at the timestamp `moment_ns` and also returns the call's record.
-async fn run_at<T, E: From<Refused>>(
+async fn run_at<T, E: From<Blocked>>(
     resource: &Resource,
     moment_ns: &mut u64,
     work: impl Future<Output = Result<T, E>>,
@@ -306,15 +306,15 @@ fn blocked_call_record(began_ns: u64, ended_ns: u64) -> Record {
 ///
 /// # Errors
 ///
-/// Returns the error of `work`, or [`Refused`] if a rule blocks the call.
-pub fn run_blocking<T, E: From<Refused>>(
+/// Returns the error of `work`, or [`Blocked`] if a rule blocks the call.
+pub fn run_blocking<T, E: From<Blocked>>(
     resource: &Resource,
     work: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, E> {
     run_blocking_at(resource, &mut now_ns(), work).0
 }
 
-fn run_blocking_at<T, E: From<Refused>>(
+fn run_blocking_at<T, E: From<Blocked>>(
     resource: &Resource,
     moment_ns: &mut u64,
     work: impl FnOnce() -> Result<T, E>,
@@ -335,7 +335,7 @@ fn run_blocking_at<T, E: From<Refused>>(
 /// # Errors
 ///
 /// See [`run`].
-pub async fn run_traced<T, E: From<Refused>>(
+pub async fn run_traced<T, E: From<Blocked>>(
     resource: &Resource,
     operation: &Operation,
     work: impl Future<Output = Result<T, E>>,
@@ -351,7 +351,7 @@ pub async fn run_traced<T, E: From<Refused>>(
 /// # Errors
 ///
 /// See [`run`].
-pub fn run_traced_blocking<T, E: From<Refused>>(
+pub fn run_traced_blocking<T, E: From<Blocked>>(
     resource: &Resource,
     operation: &Operation,
     work: impl FnOnce() -> Result<T, E>,
@@ -394,7 +394,7 @@ impl<S, Request> Service<Request> for GuardedService<S>
 where
     S: Service<Request> + Clone + Send + 'static,
     S::Future: Send,
-    S::Error: From<Refused>,
+    S::Error: From<Blocked>,
     Request: Send + 'static,
 {
     type Response = S::Response;

@@ -25,7 +25,7 @@ static REQUEST_SPAN_FINDER: OnceLock<RequestSpanFinder> = OnceLock::new();
 
 /// Registers the function that returns the current request's span context, for protocols that track
 /// requests themselves. Only the first registration takes effect.
-pub fn requests_are_found_by(find: RequestSpanFinder) {
+pub fn set_request_span_finder(find: RequestSpanFinder) {
     let _ = REQUEST_SPAN_FINDER.set(find);
 }
 

@@ -16,7 +16,7 @@ use diwan_wire_otlp::to_hex;
 use percent_encoding::percent_decode_str;
 use prost::Message as _;
 
-use crate::keep::Keeper;
+use crate::keep::TailSampler;
 use crate::logs::LogWriter;
 use crate::tracer::{Ended, Kind, Options, TracerState};
 
@@ -40,7 +40,7 @@ enum RequestKind {
 
 pub(crate) struct Exporter {
     node: String,
-    keeper: Keeper,
+    sampler: TailSampler,
     has_warned: bool,
     logs: Option<LogWriter>,
     logs_are_failing: bool,
@@ -81,7 +81,7 @@ impl Exporter {
 
         Ok(Self {
             node,
-            keeper: Keeper::new(&application, options.keep_one_in, options.wait),
+            sampler: TailSampler::new(&application, options.keep_one_in, options.wait),
             has_warned: false,
             logs: (options.logs).map(|directory| LogWriter::new(directory, application)),
             logs_are_failing: false,
@@ -115,13 +115,13 @@ impl Exporter {
                 next = Instant::now() + EXPORT_INTERVAL;
                 // Report the traces that this process keeps, and fetch those that other processes
                 // keep.
-                let kept_request = self.keeper.question();
+                let kept_request = self.sampler.next_request();
                 self.send(RequestKind::KeptTraces, kept_request);
             }
         }
     }
 
-    /// Collects the ended spans, logs them and passes them to the keeper.
+    /// Collects the ended spans, logs them and passes them to the sampler.
     fn collect_spans(&mut self, shared: &TracerState, now: u64) {
         let (spans, overflow) = shared.take_ended_spans();
         if let Some(logs) = &mut self.logs {
@@ -139,16 +139,16 @@ impl Exporter {
             }
         }
 
-        self.keeper.overflowed(overflow);
+        self.sampler.overflowed(overflow);
         for ended in spans {
-            self.keeper.ended(ended, now);
+            self.sampler.ended(ended, now);
         }
 
         if shared.is_closed.load(Relaxed) {
-            self.keeper.drop_undecided();
+            self.sampler.drop_undecided();
         }
-        if self.keeper.is_full() {
-            self.keeper.forget(now);
+        if self.sampler.is_full() {
+            self.sampler.forget(now);
         }
     }
 
@@ -169,23 +169,23 @@ impl Exporter {
     ) {
         let result = match (message, response) {
             (RequestKind::KeptTraces, Ok(response)) => {
-                self.keeper.answered(&response, now).map_err(Into::into)
+                self.sampler.on_response(&response, now).map_err(Into::into)
             }
             // A third-party OTLP collector lacks this endpoint but still accepts spans.
             (RequestKind::KeptTraces, Err(error)) if error.kind() == io::ErrorKind::NotFound => {
-                self.keeper.is_alone(now);
+                self.sampler.mark_unshared(now);
                 Ok(())
             }
             (RequestKind::KeptTraces, Err(error)) => Err(error),
             (RequestKind::Spans, Ok(_)) => {
-                self.keeper.sent().iter().for_each(attach_exemplar);
+                self.sampler.sent().iter().for_each(attach_exemplar);
                 Ok(())
             }
             (RequestKind::Spans, Err(error)) => {
                 // A batch that the node has rejected would be rejected again. Any other is retried.
                 match error.kind() {
-                    io::ErrorKind::InvalidData => self.keeper.drop_rejected_batch(),
-                    _ => self.keeper.not_sent(),
+                    io::ErrorKind::InvalidData => self.sampler.drop_rejected_batch(),
+                    _ => self.sampler.not_sent(),
                 }
                 Err(error)
             }
@@ -194,7 +194,7 @@ impl Exporter {
         match result {
             Ok(()) => {
                 self.has_warned = false;
-                if let Some(request) = self.keeper.batch() {
+                if let Some(request) = self.sampler.batch() {
                     return self.send(RequestKind::Spans, request.encode_to_vec());
                 }
             }
@@ -205,8 +205,8 @@ impl Exporter {
             Err(_) => {}
         }
 
-        self.keeper.forget(now);
-        shared.end_cycle(self.keeper.counts(), self.keeper.has_sent_all());
+        self.sampler.forget(now);
+        shared.end_cycle(self.sampler.counts(), self.sampler.has_sent_all());
     }
 }
 

@@ -21,7 +21,7 @@ const HEAD_BYTES: u64 = 512;
 
 /// Tails the digest logs in a directory and sends new lines to a node as spans.
 #[derive(Debug)]
-pub struct Follower {
+pub struct LogTailer {
     directory: PathBuf,
     node: String,
     /// Progress by device and inode, because rotation creates a new file with the same name.
@@ -38,14 +38,14 @@ struct Progress {
 
 /// Result of one pass over the log files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Followed {
+pub struct TailCounts {
     /// Number of lines that were sent to the node.
     pub sent: u64,
     /// Number of lines that could not be converted to a span.
     pub skipped: u64,
 }
 
-impl Follower {
+impl LogTailer {
     /// Creates a follower for SOFATracer's `tracelog` directory. `node` must accept OTLP over HTTP.
     pub fn new(directory: impl Into<PathBuf>, node: impl Into<String>) -> Self {
         Self {
@@ -61,8 +61,8 @@ impl Follower {
     ///
     /// Fails if the directory cannot be read or the node does not accept the spans. The next call
     /// retries the unsent lines.
-    pub fn turn(&mut self) -> io::Result<Followed> {
-        let mut followed = Followed::default();
+    pub fn send_new_lines(&mut self) -> io::Result<TailCounts> {
+        let mut followed = TailCounts::default();
         let mut files = list_digest_logs(&self.directory)?;
         let shadow = self.directory.join("shadow");
         if shadow.is_dir() {
@@ -74,8 +74,14 @@ impl Follower {
         Ok(followed)
     }
 
+    /// The former name of [`Self::send_new_lines`].
+    #[doc(hidden)]
+    pub fn turn(&mut self) -> io::Result<TailCounts> {
+        self.send_new_lines()
+    }
+
     /// Sends the next chunk of a file. Returns true if more data may follow.
-    fn send_next_chunk(&mut self, path: &Path, followed: &mut Followed) -> io::Result<bool> {
+    fn send_next_chunk(&mut self, path: &Path, followed: &mut TailCounts) -> io::Result<bool> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
         // Progress is keyed by inode, so that it follows a file that is renamed.
@@ -163,10 +169,10 @@ mod tests {
     #[test]
     fn rewritten_file_is_read_from_the_start() {
         let directory = tempfile::tempdir().unwrap();
-        let mut follower = Follower::new(directory.path(), "");
+        let mut follower = LogTailer::new(directory.path(), "");
         let mut lines_read = |text: &str| {
             std::fs::write(directory.path().join("rpc-client-digest.log"), text).unwrap();
-            follower.turn().unwrap().skipped
+            follower.send_new_lines().unwrap().skipped
         };
         assert_eq!(lines_read("a\n"), 1);
         assert_eq!(lines_read("a\nb\nc"), 1);

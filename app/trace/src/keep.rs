@@ -93,7 +93,7 @@ struct KeptTrace {
 }
 
 /// Buffers a process's recent spans and decides which traces to keep.
-pub struct Keeper {
+pub struct TailSampler {
     application: String,
     resource: Resource,
     keep_one_in: u32,
@@ -128,8 +128,8 @@ pub struct Keeper {
     report_id: (u64, u64),
 }
 
-impl Keeper {
-    /// Creates a keeper. One trace in `keep_one_in` is kept unconditionally. A span is buffered for
+impl TailSampler {
+    /// Creates a sampler. One trace in `keep_one_in` is kept unconditionally. A span is buffered for
     /// `wait`, in case another span causes its trace to be kept.
     pub fn new(application: &str, keep_one_in: u32, wait: Duration) -> Self {
         Self {
@@ -258,7 +258,7 @@ impl Keeper {
 
     /// Returns the request body that reports this process's kept traces and fetches those of other
     /// processes.
-    pub fn question(&mut self) -> Vec<u8> {
+    pub fn next_request(&mut self) -> Vec<u8> {
         let count = self
             .unreported
             .len()
@@ -290,12 +290,18 @@ impl Keeper {
         serde_json::to_vec(&request).unwrap_or_default()
     }
 
-    /// Handles the node's response to the last `question`.
+    /// The former name of [`Self::next_request`].
+    #[doc(hidden)]
+    pub fn question(&mut self) -> Vec<u8> {
+        self.next_request()
+    }
+
+    /// Handles the node's response to the last [`Self::next_request`].
     ///
     /// # Errors
     ///
     /// Fails if the response is malformed.
-    pub fn answered(&mut self, response: &[u8], now_ns: u64) -> serde_json::Result<()> {
+    pub fn on_response(&mut self, response: &[u8], now_ns: u64) -> serde_json::Result<()> {
         let response: KeptResponse = serde_json::from_slice(response)?;
 
         self.reporting.clear();
@@ -327,11 +333,23 @@ impl Keeper {
         Ok(())
     }
 
+    /// The former name of [`Self::on_response`].
+    #[doc(hidden)]
+    pub fn answered(&mut self, response: &[u8], now_ns: u64) -> serde_json::Result<()> {
+        self.on_response(response, now_ns)
+    }
+
     /// Records that the collector does not share kept traces, so that only local decisions apply.
-    pub fn is_alone(&mut self, now_ns: u64) {
+    pub fn mark_unshared(&mut self, now_ns: u64) {
         self.last_response_ns = now_ns;
         self.unreported.clear();
         self.reporting.clear();
+    }
+
+    /// The former name of [`Self::mark_unshared`].
+    #[doc(hidden)]
+    pub fn is_alone(&mut self, now_ns: u64) {
+        self.mark_unshared(now_ns)
     }
 
     /// Returns the next batch of kept spans, if any. They stay buffered until [`sent`](Self::sent)
@@ -425,7 +443,7 @@ impl Keeper {
     }
 }
 
-impl std::fmt::Debug for Keeper {
+impl std::fmt::Debug for TailSampler {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let waiting = self.waiting();
         write!(out, "{waiting} spans buffered; {:?}", self.counts)
@@ -461,22 +479,22 @@ mod tests {
 
     #[test]
     fn unacknowledged_report_is_resent_unchanged() {
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
-        keeper.overflowed(1);
-        let first = keeper.question();
-        keeper.overflowed(1);
-        assert_eq!(keeper.question(), first);
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(10));
+        sampler.overflowed(1);
+        let first = sampler.next_request();
+        sampler.overflowed(1);
+        assert_eq!(sampler.next_request(), first);
     }
 
     #[test]
     fn a_trace_is_kept_from_its_last_failure_on() {
         const SECOND: u64 = 1_000_000_000;
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(10));
         let context = Arc::new(SpanContext::root(1));
         for (has_failed, now_ns) in [(true, 0), (true, 59 * SECOND), (false, 61 * SECOND)] {
-            keeper.forget(now_ns);
+            sampler.forget(now_ns);
             let context = context.clone();
-            keeper.ended(
+            sampler.ended(
                 Ended {
                     context,
                     ..ended_span(has_failed, now_ns)
@@ -485,60 +503,60 @@ mod tests {
             );
         }
 
-        keeper.ended(ended_span(false, 62 * SECOND), 62 * SECOND);
-        keeper.drop_undecided();
-        assert_eq!((keeper.ready.len(), keeper.counts().unremarkable), (3, 1));
+        sampler.ended(ended_span(false, 62 * SECOND), 62 * SECOND);
+        sampler.drop_undecided();
+        assert_eq!((sampler.ready.len(), sampler.counts().unremarkable), (3, 1));
     }
 
     #[test]
     fn spans_ended_during_a_report_are_in_the_next_one() {
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(10));
         let served = || Ended {
             kind: Kind::Server,
             ..ended_span(true, 1)
         };
 
-        keeper.ended(served(), 1);
-        keeper.question();
-        keeper.ended(served(), 1);
-        keeper.overflowed(7);
-        keeper.answered(br#"{"kept":[],"last":0}"#, 2).unwrap();
+        sampler.ended(served(), 1);
+        sampler.next_request();
+        sampler.ended(served(), 1);
+        sampler.overflowed(7);
+        sampler.on_response(br#"{"kept":[],"last":0}"#, 2).unwrap();
 
-        let next: serde_json::Value = serde_json::from_slice(&keeper.question()).unwrap();
+        let next: serde_json::Value = serde_json::from_slice(&sampler.next_request()).unwrap();
         assert_eq!(next["report"]["errors"], 1);
         assert_eq!(next["report"]["dropped"]["overflow"], 7);
     }
 
     #[test]
     fn oversized_span_is_sent_alone_and_blocks_no_other() {
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(10));
         let spans = [1, 2, 3].map(|now_ns| ended_span(true, now_ns));
         spans[0].context.set("text", "x".repeat(BATCH_BYTES_MAX));
-        spans.into_iter().for_each(|span| keeper.ended(span, 3));
-        keeper.batch();
-        keeper.drop_rejected_batch();
-        keeper.batch();
-        assert_eq!((keeper.sent().len(), keeper.counts().unsent), (2, 1));
+        spans.into_iter().for_each(|span| sampler.ended(span, 3));
+        sampler.batch();
+        sampler.drop_rejected_batch();
+        sampler.batch();
+        assert_eq!((sampler.sent().len(), sampler.counts().unsent), (2, 1));
     }
 
     #[test]
     fn buffer_is_bounded_while_the_node_accepts_nothing() {
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(10));
         let excess = 7;
         for _ in 0..WAITING_MAX + excess {
-            keeper.ended(ended_span(true, 1), 1);
+            sampler.ended(ended_span(true, 1), 1);
         }
-        assert!(keeper.batch().is_some());
-        keeper.not_sent();
-        keeper.forget(1);
-        assert_eq!(keeper.waiting(), WAITING_MAX);
-        assert_eq!(keeper.counts().unsent, excess as u64);
+        assert!(sampler.batch().is_some());
+        sampler.not_sent();
+        sampler.forget(1);
+        assert_eq!(sampler.waiting(), WAITING_MAX);
+        assert_eq!(sampler.counts().unsent, excess as u64);
     }
 
     #[test]
     fn endless_trace_is_exported_continuously_in_bounded_memory() {
         const SECOND: u64 = 1_000_000_000;
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(10));
         let root = SpanContext::root(SECOND);
         let mut recorded = 0;
         let mut waiting_max = 0;
@@ -548,74 +566,74 @@ mod tests {
             for step in 0..10 {
                 let mut step = ended_span(second % 100 == 0 && step == 0, now);
                 step.context = Arc::new(root.child());
-                keeper.ended(step, now);
+                sampler.ended(step, now);
                 recorded += 1;
             }
 
-            keeper.question();
+            sampler.next_request();
             let response = br#"{"kept":[],"last":0}"#;
-            keeper.answered(response, now).unwrap();
-            while keeper.batch().is_some() {
-                keeper.sent();
+            sampler.on_response(response, now).unwrap();
+            while sampler.batch().is_some() {
+                sampler.sent();
             }
-            keeper.forget(now);
-            waiting_max = waiting_max.max(keeper.waiting());
+            sampler.forget(now);
+            waiting_max = waiting_max.max(sampler.waiting());
         }
 
-        let counts = keeper.counts();
+        let counts = sampler.counts();
         assert!(
-            waiting_max <= 120 && keeper.kept.len() <= 1,
-            "{waiting_max} {keeper:?}"
+            waiting_max <= 120 && sampler.kept.len() <= 1,
+            "{waiting_max} {sampler:?}"
         );
         assert!(counts.sent > recorded / 2, "{counts:?}");
-        let accounted = counts.sent + counts.unremarkable + keeper.waiting() as u64;
+        let accounted = counts.sent + counts.unremarkable + sampler.waiting() as u64;
         assert_eq!((accounted, counts.overflow + counts.unsent), (recorded, 0));
     }
 
     #[test]
     fn no_span_expires_before_the_node_has_responded() {
         const SECOND: u64 = 1_000_000_000;
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
-        keeper.ended(ended_span(false, SECOND), SECOND);
-        keeper.forget(100 * SECOND);
-        assert_eq!(keeper.waiting(), 1);
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(10));
+        sampler.ended(ended_span(false, SECOND), SECOND);
+        sampler.forget(100 * SECOND);
+        assert_eq!(sampler.waiting(), 1);
         let response = br#"{"kept":[],"last":0}"#;
-        keeper.question();
-        keeper.answered(response, 100 * SECOND).unwrap();
-        keeper.forget(100 * SECOND);
-        assert_eq!((keeper.waiting(), keeper.counts().unremarkable), (0, 1));
-        assert!(keeper.answered(b"<html>", 0).is_err());
+        sampler.next_request();
+        sampler.on_response(response, 100 * SECOND).unwrap();
+        sampler.forget(100 * SECOND);
+        assert_eq!((sampler.waiting(), sampler.counts().unremarkable), (0, 1));
+        assert!(sampler.on_response(b"<html>", 0).is_err());
     }
 
     #[test]
     fn report_size_is_bounded_after_a_long_outage() {
         const MS: u64 = 1_000_000;
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(1));
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(1));
         for now in (1..=2 * REPORTED_TRACES_MAX as u64).map(|ms| ms * MS) {
-            keeper.ended(ended_span(true, now), now);
+            sampler.ended(ended_span(true, now), now);
             if now % (10_000 * MS) == 0 {
-                keeper.question();
-                keeper.forget(now);
+                sampler.next_request();
+                sampler.forget(now);
             }
         }
-        assert_eq!(keeper.reporting.len(), REPORTED_TRACES_MAX);
+        assert_eq!(sampler.reporting.len(), REPORTED_TRACES_MAX);
         assert!(
-            keeper.unreported.len() <= 6_000,
+            sampler.unreported.len() <= 6_000,
             "{}",
-            keeper.unreported.len()
+            sampler.unreported.len()
         );
     }
 
     #[test]
     fn slow_threshold_follows_recent_latencies() {
-        let mut keeper = Keeper::new("shop", 0, Duration::from_secs(10));
+        let mut sampler = TailSampler::new("shop", 0, Duration::from_secs(10));
         let call = ended_span(false, 1);
         let second = 1_000_000_000;
         for duration_ns in [second, 1_000] {
             for _ in 0..5 * HISTORY_CALLS_MAX {
-                keeper.is_slow(&call, duration_ns);
+                sampler.is_slow(&call, duration_ns);
             }
         }
-        assert!(keeper.is_slow(&call, second));
+        assert!(sampler.is_slow(&call, second));
     }
 }

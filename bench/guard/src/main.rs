@@ -40,7 +40,7 @@ fn guarded(resource: &Resource, now_ns: &mut u64) {
     let call = Call { is_inbound: false, ..Call::default() };
     let mut entry = Entry::default();
     *now_ns += 1_000;
-    if black_box(resource.ask(&call, &mut entry, *now_ns)) == Decision::Pass {
+    if black_box(resource.check(&call, &mut entry, *now_ns)) == Decision::Pass {
         resource.end(&call, &entry, *now_ns + 500, false);
     }
 }

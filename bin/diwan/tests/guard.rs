@@ -494,7 +494,7 @@ fn node_pushes_rules_to_applications_and_reports_their_calls() {
     let pay = guard.resource("pay");
     let call = || {
         let mut entry = Entry::default();
-        let decision = pay.ask(&Call::default(), &mut entry, diwan_app_guard::now_ns());
+        let decision = pay.check(&Call::default(), &mut entry, diwan_app_guard::now_ns());
         if decision == Decision::Pass {
             pay.end(&Call::default(), &entry, diwan_app_guard::now_ns(), false);
         }
@@ -612,7 +612,7 @@ fn check_cluster_limit(server: &TokenServer, guard: &Guard, rules: &str) {
     let call = || {
         let mut entry = Entry::default();
         loop {
-            match shared.ask(&Call::default(), &mut entry, diwan_app_guard::now_ns()) {
+            match shared.check(&Call::default(), &mut entry, diwan_app_guard::now_ns()) {
                 Decision::Wait(wait) => std::thread::sleep(wait),
                 decision => break decision,
             }

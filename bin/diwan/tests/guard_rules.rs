@@ -322,7 +322,7 @@ fn a_rust_application_loses_a_removed_kind() {
     let pay = guard.resource("pay");
     let passes = || {
         let now_ns = diwan_app_guard::now_ns();
-        pay.ask(&Call::default(), &mut Entry::default(), now_ns) == Decision::Pass
+        pay.check(&Call::default(), &mut Entry::default(), now_ns) == Decision::Pass
     };
 
     for removal in [&["guard", "rules", "rollback", "shop"][..], &[]] {

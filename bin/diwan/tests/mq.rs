@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan::mq::{Access, Consumer, Decision, MqError, MqOptions, Producer, Refused};
+use diwan::mq::{Access, Consumer, Decision, HandlerFailure, MqError, MqOptions, Producer};
 use diwan_testkit::{
     Node, decode_output, eventually, eventually_value, eventually_value_async, free_address,
     free_ports, wait_for_listener, wait_timeout,
@@ -664,7 +664,7 @@ fn rust_client_sends_commits_transactions_and_consumes() {
                 assert_eq!(message.keys().next(), Some(&*text));
                 handler_texts.lock().push(text.clone());
                 match (&*text, message.times) {
-                    ("sent", 0) => Err(Refused("not now".to_owned())),
+                    ("sent", 0) => Err(HandlerFailure("not now".to_owned())),
                     _ => Ok(()),
                 }
             }

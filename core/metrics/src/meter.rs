@@ -116,8 +116,14 @@ impl Meter {
     }
 
     /// Returns the number of lookups that got no series of their own because a limit was reached.
-    pub fn refused(&self) -> u64 {
+    pub fn overflow_count(&self) -> u64 {
         self.0.overflowed.get()
+    }
+
+    /// The former name of [`Self::overflow_count`].
+    #[doc(hidden)]
+    pub fn refused(&self) -> u64 {
+        self.overflow_count()
     }
 
     /// Starts a scrape response to which external values can be added.
@@ -138,7 +144,7 @@ impl Meter {
             out.family(name, family);
         }
         if !families.is_empty() {
-            out.write_overflow_count(self.refused());
+            out.write_overflow_count(self.overflow_count());
         }
         out.finish()
     }

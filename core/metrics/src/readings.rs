@@ -106,6 +106,6 @@ mod tests {
             text.contains("lag{topic=\"b\"} 5\nlag{topic=\"other\"} 10\n"),
             "{text}"
         );
-        assert_eq!(meter.refused(), 2);
+        assert_eq!(meter.overflow_count(), 2);
     }
 }

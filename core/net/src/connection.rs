@@ -192,9 +192,15 @@ impl Connection {
     }
 
     /// Returns true if the in-flight limits allow another request.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.in_flight.get() < self.limits.in_flight_max
             && self.shared.in_flight.load(Relaxed) < self.shared.in_flight_max
+    }
+
+    /// The former name of [`Self::has_capacity`].
+    #[doc(hidden)]
+    pub fn has_room(&self) -> bool {
+        self.has_capacity()
     }
 
     /// Reserves memory for a request that outlives [`Session::receive`](crate::Session::receive).

@@ -12,7 +12,7 @@ use crate::connection::Connection;
 use crate::inbox::{Inbox, SCRATCH_BYTES};
 use crate::stats::Stats;
 use crate::stream::Stream;
-use crate::{CloseReason, LateAnswers, Released, Serving, Session, Socket};
+use crate::{CloseReason, LateResponses, Released, Serving, Session, Socket};
 
 /// Maximum number of reads per poll before yielding to the worker's other connections.
 const READS_PER_TURN: usize = 16;
@@ -39,7 +39,7 @@ pub(crate) struct Driver {
     write_blocked_at: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Pending responses that follow the connection to another process.
-    late_responses: Option<LateAnswers>,
+    late_responses: Option<LateResponses>,
     /// Close reason and deadline while incoming data is discarded after the last write.
     lingering: Option<(CloseReason, Instant)>,
 }

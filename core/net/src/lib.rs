@@ -56,7 +56,7 @@ pub use listener::{ClientStream, HttpPeer, Incoming, Listener, OverTls};
 pub use outbox::Outbox;
 pub use policy::{AddressFilter, Binding, Encryption, PortCounters, PortPolicy};
 pub use proxies::{RequestRejection, TrustedProxies, parse_forwarded_entry};
-pub use server::{LateAnswers, Released, Server, ServerOptions, WithoutTls, listen};
+pub use server::{LateResponses, Released, Server, ServerOptions, WithoutTls, listen};
 pub use session::{HandOver, Protocol, ProtocolWorker, Received, Recognition, Serving, Session};
 pub use socket::Socket;
 pub use stats::Stats;

@@ -115,14 +115,14 @@ pub struct Released {
     /// Received bytes that do not form a complete frame yet.
     pub unread: Vec<u8>,
     /// Outstanding responses. The connection stays open until the last one is written.
-    pub answers: Option<LateAnswers>,
+    pub answers: Option<LateResponses>,
     /// For a proxied connection, the other socket and the bytes received on it.
     pub other: Option<(StdTcpStream, Vec<u8>)>,
 }
 
 /// Responses to requests that were in flight when their connection was transferred.
 #[derive(Debug)]
-pub struct LateAnswers {
+pub struct LateResponses {
     /// ID by which the responding session identifies the connection, or 0 if none is needed.
     pub number: u64,
     /// Serialized responses. The channel closes after the last one.

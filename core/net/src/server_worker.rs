@@ -18,7 +18,7 @@ use crate::server::{AcceptedConnection, Released, ServerPhase};
 use crate::session::{Protocol, ProtocolWorker, Received, Recognition, Session};
 use crate::stats::Stats;
 use crate::stream::Stream;
-use crate::{CloseReason, Encryption, LateAnswers, ServerOptions, Serving, Socket, WithoutTls};
+use crate::{CloseReason, Encryption, LateResponses, ServerOptions, Serving, Socket, WithoutTls};
 
 /// Idle time after which a connection is assumed to have no request in transit. It is generous
 /// because the peer may be starved of CPU.
@@ -329,7 +329,7 @@ impl ServerWorker {
 
 /// Writes the responses to requests that the previous process accepted. The connection stays open
 /// until the last one.
-async fn write_late_responses(connection: Rc<Connection>, mut responses: LateAnswers) {
+async fn write_late_responses(connection: Rc<Connection>, mut responses: LateResponses) {
     connection.request_begins();
     while let Some(response) = responses.to_write.recv().await {
         connection.write(|outbox| outbox.push(response));
@@ -430,7 +430,7 @@ impl Session for ProtocolSniffer {
             .is_some_and(|session| session.is_at_work())
     }
 
-    fn leave_answers(&mut self) -> Option<LateAnswers> {
+    fn leave_answers(&mut self) -> Option<LateResponses> {
         self.session.as_mut()?.leave_answers()
     }
 

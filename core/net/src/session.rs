@@ -4,7 +4,7 @@ use std::task::Context;
 
 use tokio::time::Instant;
 
-use crate::{CloseReason, Connection, LateAnswers, Socket};
+use crate::{CloseReason, Connection, LateResponses, Socket};
 
 /// Result of passing input to a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub trait Session {
 
     /// Prepares a transfer to another process while requests are in flight. Their responses go to
     /// the returned channel from now on. Returns `None` if the transfer must wait for them.
-    fn leave_answers(&mut self) -> Option<LateAnswers> {
+    fn leave_answers(&mut self) -> Option<LateResponses> {
         None
     }
 

@@ -58,7 +58,7 @@ async fn report_status(node: NodeHandle, group: String, shared: SharedMap) -> St
     // Read the state and the applied index in one step on the node's thread, so that they are
     // consistent.
     let snapshot = node
-        .ask(move |node| (node.status(&group), node.id().to_string(), own.freeze()))
+        .query(move |node| (node.status(&group), node.id().to_string(), own.freeze()))
         .await;
     let Some((Some(status), own, frozen)) = snapshot else {
         return "{}\n".to_owned();

@@ -24,7 +24,7 @@ pub(super) async fn confirm_clock_jump(
     _: ApiRequest,
 ) -> Reply<ClockConfirmation> {
     let was_held = node
-        .ask(|node| node.clock().confirm())
+        .query(|node| node.clock().confirm())
         .await
         .ok_or_else(node_stopped_error)?;
     Ok(Json(ClockConfirmation { was_held }))
@@ -33,7 +33,7 @@ pub(super) async fn confirm_clock_jump(
 pub(super) async fn repair_clock(node: NodeHandle, _: ApiRequest) -> Result<Response, ApiError> {
     let clocks = node.log_clocks().await.ok_or_else(node_stopped_error)?;
     let peer_errors = node
-        .ask(|node| node.clock().peer_errors_us())
+        .query(|node| node.clock().peer_errors_us())
         .await
         .ok_or_else(node_stopped_error)?;
     let peers = peer_errors.iter().filter_map(|(name, _)| name.parse().ok());

@@ -78,7 +78,7 @@ pub(super) async fn run_operation(admin: Admin, call: ApiRequest) -> Result<Resp
     let status = admin
         .node
         .of(group)
-        .ask(move |node| node.status(&name))
+        .query(move |node| node.status(&name))
         .await;
     let status = status.flatten().ok_or_else(|| unknown_group_error(group))?;
     if !status.configuration.contains(&member) {

@@ -75,7 +75,7 @@ impl BackupSources {
     /// Describes a backup that starts now, without files and tiered segments. Returns `None` if
     /// the node has stopped.
     async fn describe_backup(&self) -> Option<Source> {
-        let groups = self.node.ask_each(|node| node.groups()).await?;
+        let groups = self.node.query_each(|node| node.groups()).await?;
 
         Some(Source {
             head: Head {

@@ -395,7 +395,7 @@ async fn send_to_leader(
     let name = request.group.clone();
     let host = node.of(&name);
     let leader = host
-        .ask(move |node| node.status(&name)?.leader)
+        .query(move |node| node.status(&name)?.leader)
         .await
         .flatten()
         .ok_or(RequestError::NoLeader)?;
@@ -476,7 +476,7 @@ async fn send_request(
     timeout: Duration,
 ) -> Result<LeaderResponse, RequestError> {
     let content = serde_json::to_vec(request).unwrap_or_default();
-    if node.ask(|node| node.id().clone()).await.as_ref() != Some(peer) {
+    if node.query(|node| node.id().clone()).await.as_ref() != Some(peer) {
         let response_body = node
             .call(peer.clone(), CLUSTER_REQUEST_CLASS, content.into(), timeout)
             .await?;

@@ -29,7 +29,7 @@ pub(crate) fn create_node_clock(settings: &Clock) -> NodeClock {
 /// Returns the status of the clock, or `None` if the node has stopped.
 pub(crate) async fn read_clock_status(node: &NodeHandle) -> Option<ClockStatus> {
     let logs = node.log_clocks().await?;
-    node.ask(|node| describe_clock(node, logs)).await
+    node.query(|node| describe_clock(node, logs)).await
 }
 
 /// Describes the node's clock, and the problems of that clock and of `logs` with their remedies.

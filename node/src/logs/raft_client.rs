@@ -131,7 +131,7 @@ impl RaftClient {
     /// Executes an operation on one member.
     pub async fn at(&mut self, member: &PeerId, operation: &Operation) -> Result<MemberResponse> {
         let message = operation.message(&self.group, member);
-        let response = match self.client.ask(member, &message).await {
+        let response = match self.client.request(member, &message).await {
             Err(CliError::Refused {
                 code: ACCESS_DENIED,
                 ..

@@ -26,7 +26,7 @@ impl Cluster for NodeCluster {
         Box::pin(async move {
             self.0
                 .of(log)
-                .ask(move |node| node.members(log))
+                .query(move |node| node.members(log))
                 .await
                 .unwrap_or_default()
         })
@@ -35,14 +35,14 @@ impl Cluster for NodeCluster {
     fn voters(&self, log: &'static str) -> Task<'_, Vec<String>> {
         Box::pin(async move {
             let host = self.0.of(log);
-            let voters = host.ask(move |node| node.voters(log)).await;
+            let voters = host.query(move |node| node.voters(log)).await;
             voters.unwrap_or_default()
         })
     }
 
     fn all_members(&self) -> Task<'_, Vec<String>> {
         Box::pin(async {
-            let members = self.0.ask_each(|node| {
+            let members = self.0.query_each(|node| {
                 let logs = all_logs().map(str::to_owned).chain(node.groups());
                 Vec::from_iter(logs.flat_map(|log| node.members(&log)))
             });
@@ -120,7 +120,7 @@ impl RetainedEntries for LogEntries {
         let node = self.node.clone();
         let log = self.log;
         Box::pin(async move {
-            node.ask(move |node| node.truncation_points(log))
+            node.query(move |node| node.truncation_points(log))
                 .await
                 .unwrap_or_default()
         })
@@ -130,7 +130,7 @@ impl RetainedEntries for LogEntries {
         let node = self.node.clone();
         let log = self.log;
         Box::pin(async move {
-            let status = node.ask(move |node| node.status(log)).await;
+            let status = node.query(move |node| node.status(log)).await;
             status.flatten().map_or(0, |status| status.stable)
         })
     }
@@ -155,7 +155,7 @@ impl RetainedEntries for LogEntries {
         let log = self.log;
         Box::pin(async move {
             self.node
-                .ask(move |node| node.truncation_target(log))
+                .query(move |node| node.truncation_target(log))
                 .await?
         })
     }
@@ -164,7 +164,7 @@ impl RetainedEntries for LogEntries {
         let node = self.node.clone();
         let log = self.log;
         Box::pin(
-            async move { node.ask(move |node| node.is_being_copied(log)).await != Some(false) },
+            async move { node.query(move |node| node.is_being_copied(log)).await != Some(false) },
         )
     }
 

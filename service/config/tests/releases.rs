@@ -35,7 +35,7 @@ impl TestLog {
             version: self.version,
             data: &Configs::encode(&[command]),
         });
-        Configs::decode_answers(&response).remove(0)
+        Configs::decode_responses(&response).remove(0)
     }
 
     pub(crate) fn publish(

@@ -19,9 +19,9 @@ pub fn fuzz_log(data: &[u8]) {
         let _ = StoredMessage::read(&entry, offset);
     }
 
-    let results = Broker::decode_answers(data);
+    let results = Broker::decode_responses(data);
     assert_eq!(
-        Broker::decode_answers(&Broker::encode_answers(&results)),
+        Broker::decode_responses(&Broker::encode_responses(&results)),
         results
     );
 

@@ -89,7 +89,7 @@ impl TestLog {
             self.entries[..needed as usize - 1].fill(Bytes::new());
         }
 
-        Broker::decode_answers(&results[0])
+        Broker::decode_responses(&results[0])
     }
 
     /// Advances the time by `ms` and fires the timers that become due.

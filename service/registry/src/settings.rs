@@ -118,11 +118,11 @@ impl Service for SettingsTable {
         vec![serde_json::from_slice(entry).unwrap_or_default()]
     }
 
-    fn encode_answers(responses: &[Bytes]) -> Bytes {
+    fn encode_responses(responses: &[Bytes]) -> Bytes {
         responses.first().cloned().unwrap_or_default()
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<Bytes> {
+    fn decode_responses(content: &[u8]) -> Vec<Bytes> {
         vec![Bytes::copy_from_slice(content)]
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use diwan_app_trace::{Ended, Keeper, Kind, ResultCode, SpanContext};
+use diwan_app_trace::{Ended, Kind, ResultCode, SpanContext, TailSampler};
 use diwan_core_call::{Outcome, Record};
 use diwan_service_trace::api::{GAPS_HEADER, PeerNodes, TraceService};
 use diwan_service_trace::store::{Retention, SpanStore};
@@ -210,7 +210,7 @@ impl Random {
 }
 
 struct SimulatedApplication {
-    keeper: Keeper,
+    sampler: TailSampler,
     node: usize,
     ended: u64,
 }
@@ -247,7 +247,7 @@ async fn send_spans(
 impl SimulatedApplication {
     fn new(number: usize) -> Self {
         Self {
-            keeper: Keeper::new(&format!("program {number}"), 0, BUFFER_TIME),
+            sampler: TailSampler::new(&format!("program {number}"), 0, BUFFER_TIME),
             node: number % 2,
             ended: 0,
         }
@@ -272,7 +272,7 @@ impl SimulatedApplication {
             result: ResultCode::Success,
             remote: None,
         };
-        self.keeper.ended(ended, now);
+        self.sampler.ended(ended, now);
     }
 
     /// Simulates one exporter cycle, over a link that may lose the request or the response.
@@ -287,30 +287,30 @@ impl SimulatedApplication {
         let node = live_nodes.lock().get(&self.node).cloned();
 
         let is_lost = |random: &mut Random| is_lossy && random.once_in(4);
-        let poll = self.keeper.question();
+        let poll = self.sampler.next_request();
         if let Some(node) = node.filter(|_| !is_lost(random)) {
             let (_, response) =
                 request_json(&node.otlp_http_routes(), "POST", "/diwan/v1/kept", poll).await;
             if !is_lost(random) {
                 let response = response.to_string();
-                self.keeper.answered(response.as_bytes(), now).unwrap();
-                while let Some(request) = self.keeper.batch() {
+                self.sampler.on_response(response.as_bytes(), now).unwrap();
+                while let Some(request) = self.sampler.batch() {
                     if is_lost(random) {
-                        self.keeper.not_sent();
+                        self.sampler.not_sent();
                         break;
                     }
                     let tally = &mut tally[self.node];
                     send_spans(&node, request.resource_spans, random, tally).await;
                     if is_lost(random) {
-                        self.keeper.not_sent();
+                        self.sampler.not_sent();
                         break;
                     }
-                    self.keeper.sent();
+                    self.sampler.sent();
                 }
             }
         }
 
-        self.keeper.forget(now);
+        self.sampler.forget(now);
     }
 }
 
@@ -411,10 +411,10 @@ async fn run_simulation(seed: u64) {
 
     // Each span that has ended was sent or counted as dropped.
     for (number, application) in applications.iter().enumerate() {
-        let counts = application.keeper.counts();
+        let counts = application.sampler.counts();
         let dropped = counts.unremarkable + counts.overflow + counts.unsent;
         assert_eq!(
-            (application.ended, application.keeper.waiting()),
+            (application.ended, application.sampler.waiting()),
             (counts.sent + dropped, 0),
             "seed {seed}, program {number}: {counts:?}"
         );
@@ -471,7 +471,7 @@ async fn every_failed_trace_is_stored_completely_despite_faults() {
     }
 }
 
-/// The keeper's export requests decode as standard OTLP protobuf.
+/// The sampler's export requests decode as standard OTLP protobuf.
 #[test]
 fn export_batches_decode_as_otlp() {
     let mut application = SimulatedApplication::new(0);
@@ -481,7 +481,7 @@ fn export_batches_decode_as_otlp() {
         true,
         SECOND_NS,
     );
-    let request = application.keeper.batch().unwrap();
+    let request = application.sampler.batch().unwrap();
     let read = diwan_wire_otlp::read_protobuf(request.encode_to_vec().into()).unwrap();
     let span = &read.resource_spans[0].scope_spans[0].spans[0];
     assert!(span.is_error() && span.name == "pay");

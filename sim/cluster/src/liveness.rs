@@ -135,7 +135,7 @@ impl Simulation {
         };
         let was_quiesced = member.group.raft().is_quiesced();
         member.group.advance(now);
-        member.group.raft_mut().nodes_answer(all_respond);
+        member.group.raft_mut().set_nodes_responding(all_respond);
 
         if was_quiesced {
             self.counts.add(if all_respond {

@@ -238,8 +238,8 @@ impl SimulatedMember {
             13 => self.finish_fetch(input.next_byte() & 3 != 0),
             14 => match input.next_byte() {
                 0 => self.raft.hand_over(),
-                1..0x20 => self.raft.nodes_answer(true),
-                0x20..0x30 => self.raft.nodes_answer(false),
+                1..0x20 => self.raft.set_nodes_responding(true),
+                0x20..0x30 => self.raft.set_nodes_responding(false),
                 0x30..0x40 => self.raft.disk_full(true),
                 0x40..0x50 => self.raft.disk_full(false),
                 _ => self.is_disk_stalled = true,

@@ -1,7 +1,7 @@
 //! Quiescence: an idle group stops its heartbeats and timers.
 //!
 //! Failure detection then moves to the runtime, which pings each node once for all groups. It
-//! notifies every group when a node stops responding or restarts ([`Raft::nodes_answer`]). JRaft
+//! notifies every group when a node stops responding or restarts ([`Raft::set_nodes_responding`]). JRaft
 //! nodes do not support this, so a group with a JRaft member never quiesces.
 
 use crate::message::AppendRequest;
@@ -31,11 +31,17 @@ impl Quiescence {
 impl Raft {
     /// Reports whether the nodes of all members respond to pings. The caller must report an
     /// unresponsive or restarted node immediately, which wakes the group.
-    pub fn nodes_answer(&mut self, all_respond: bool) {
+    pub fn set_nodes_responding(&mut self, all_respond: bool) {
         self.quiescence.all_nodes_respond = all_respond;
         if !all_respond {
             self.wake();
         }
+    }
+
+    /// The former name of [`Self::set_nodes_responding`].
+    #[doc(hidden)]
+    pub fn nodes_answer(&mut self, all_respond: bool) {
+        self.set_nodes_responding(all_respond)
     }
 
     /// Returns whether this member is quiescent, with all timers stopped.

@@ -1,5 +1,5 @@
 //! Liveness pings between nodes, shared by all their groups. Idle groups may stay quiescent while
-//! the pings succeed (see [`diwan_storage_raft::Raft::nodes_answer`]).
+//! the pings succeed (see [`diwan_storage_raft::Raft::set_nodes_responding`]).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -91,7 +91,7 @@ impl CliClient {
     /// # Errors
     ///
     /// Fails if the member rejects the request or does not respond.
-    pub async fn ask(&mut self, peer: &PeerId, message: &Message) -> Result<Message, CliError> {
+    pub async fn request(&mut self, peer: &PeerId, message: &Message) -> Result<Message, CliError> {
         let lookup = self.peers.resolve_and_connect(peer).await;
         let response = match lookup.and_then(|()| self.peers.call(peer, message, self.timeout)) {
             Ok(call) => peers::await_response(call).await,
@@ -111,6 +111,12 @@ impl CliClient {
             }),
             None => Ok(response),
         }
+    }
+
+    /// The former name of [`Self::request`].
+    #[doc(hidden)]
+    pub async fn ask(&mut self, peer: &PeerId, message: &Message) -> Result<Message, CliError> {
+        self.request(peer, message).await
     }
 
     /// Sends `content` to a node's handler for `class` (see `NodeHandle::serve`). Returns a future
@@ -151,7 +157,7 @@ impl CliClient {
                 peer_id: Some(member.to_string()),
             });
 
-            match self.ask(member, &request).await {
+            match self.request(member, &request).await {
                 Ok(Message::GetLeaderResponse(response)) => match response.leader_id.parse() {
                     Ok(leader) => return Ok(leader),
                     Err(_) => {

@@ -337,7 +337,7 @@ impl NodeHandle {
         let host = self.of(group);
         let name = group.to_owned();
 
-        let opened = host.ask(move |node| {
+        let opened = host.query(move |node| {
             let group_index = node.group_index_of(&name)?;
             let meta = node.with_group(group_index, |hosted| {
                 hosted.group.raft().snapshot_meta(index)

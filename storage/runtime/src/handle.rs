@@ -35,7 +35,7 @@ pub struct NodeHandle {
 }
 
 impl NodeHandle {
-    /// Returns a handle whose [`run`](Self::run), [`ask`](Self::ask) and [`call`](Self::call) use the
+    /// Returns a handle whose [`run`](Self::run), [`query`](Self::query) and [`call`](Self::call) use the
     /// thread that hosts `group`. See [`NodeOptions::entries_thread`](crate::NodeOptions::entries_thread).
     #[must_use]
     pub fn of(&self, group: &str) -> Self {
@@ -64,23 +64,29 @@ impl NodeHandle {
     }
 
     /// Runs `task` on each of the node's threads. Returns `None` if the node has stopped.
-    pub async fn ask_each<T: Send + 'static>(&self, task: fn(&Rc<Node>) -> T) -> Option<Vec<T>> {
+    pub async fn query_each<T: Send + 'static>(&self, task: fn(&Rc<Node>) -> T) -> Option<Vec<T>> {
         let mut results = Vec::new();
         for thread in self.thread_handles() {
-            results.push(thread.ask(task).await?);
+            results.push(thread.query(task).await?);
         }
         Some(results)
     }
 
+    /// The former name of [`Self::query_each`].
+    #[doc(hidden)]
+    pub async fn ask_each<T: Send + 'static>(&self, task: fn(&Rc<Node>) -> T) -> Option<Vec<T>> {
+        self.query_each(task).await
+    }
+
     /// Returns the metrics of all groups, or `None` if the node has stopped.
     pub async fn metrics(&self) -> Option<NodeMetrics> {
-        let threads = self.ask_each(|node| node.metrics()).await?;
+        let threads = self.query_each(|node| node.metrics()).await?;
         threads.into_iter().reduce(NodeMetrics::with_companion)
     }
 
     /// Returns the logs whose entries carry a wall time, or `None` if the node has stopped.
     pub async fn log_clocks(&self) -> Option<Vec<LogClock>> {
-        let mut logs = self.ask_each(|node| node.log_clocks()).await?.concat();
+        let mut logs = self.query_each(|node| node.log_clocks()).await?.concat();
         logs.sort_by(|a, b| a.log.cmp(&b.log));
         Some(logs)
     }
@@ -98,7 +104,7 @@ impl NodeHandle {
     }
 
     /// Runs `task` on the node's thread and returns its result, or `None` if the node has stopped.
-    pub async fn ask<T: Send + 'static>(
+    pub async fn query<T: Send + 'static>(
         &self,
         task: impl FnOnce(&Rc<Node>) -> T + Send + 'static,
     ) -> Option<T> {
@@ -109,9 +115,20 @@ impl NodeHandle {
         receiver.await.ok()
     }
 
+    /// The former name of [`Self::query`].
+    #[doc(hidden)]
+    pub async fn ask<T: Send + 'static>(
+        &self,
+        task: impl FnOnce(&Rc<Node>) -> T + Send + 'static,
+    ) -> Option<T> {
+        self.query(task).await
+    }
+
     /// See [`Node::entries`].
     pub async fn entries(&self, group: &'static str) -> Option<EntryReader> {
-        self.of(group).ask(move |node| node.entries(group)).await?
+        self.of(group)
+            .query(move |node| node.entries(group))
+            .await?
     }
 
     /// Returns the statistics and the number of open connections of the node port, or `None` after
@@ -140,7 +157,7 @@ impl NodeHandle {
     /// unlocked.
     pub async fn stop(&self) {
         let started = Instant::now();
-        let handed_over = self.ask_each(|node| node.hand_over_all()).await;
+        let handed_over = self.query_each(|node| node.hand_over_all()).await;
 
         // Keep running for a limited time, because the other members may need this node's vote.
         for (thread, mut groups) in self
@@ -150,7 +167,7 @@ impl NodeHandle {
         {
             while !groups.is_empty() && started.elapsed() < HAND_OVER_TIMEOUT {
                 tokio::time::sleep(Duration::from_millis(5)).await;
-                let leaderless = thread.ask(move |node| node.leaderless_groups(groups));
+                let leaderless = thread.query(move |node| node.leaderless_groups(groups));
                 groups = leaderless.await.unwrap_or_default();
             }
         }
@@ -160,7 +177,7 @@ impl NodeHandle {
             server.stop(Duration::from_secs(1)).await;
         }
 
-        self.ask_each(|node| node.stop()).await;
+        self.query_each(|node| node.stop()).await;
 
         // The channel closes when the node is dropped. A file read in progress may delay that.
         let mut failed = self.failed.clone();

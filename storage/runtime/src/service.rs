@@ -357,7 +357,7 @@ impl NodeHandle {
             Err(ProposalError::NotLeader { leader }) => leader,
             Err(ProposalError::Busy) => None,
             Err(error) if error.is_unknown() => {
-                let is_full = host.ask(move |node| node.is_disk_full(group)).await;
+                let is_full = host.query(move |node| node.is_disk_full(group)).await;
                 let reason = if is_full == Some(true) {
                     DISK_FULL_MESSAGE
                 } else {

@@ -168,7 +168,10 @@ impl Node {
         for group_index in 0..self.group_count() {
             self.with_group(group_index, |hosted| {
                 let is_all_responsive = all_respond(hosted);
-                hosted.group.raft_mut().nodes_answer(is_all_responsive);
+                hosted
+                    .group
+                    .raft_mut()
+                    .set_nodes_responding(is_all_responsive);
             });
         }
     }

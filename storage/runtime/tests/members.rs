@@ -64,7 +64,7 @@ fn start_node(id: &PeerId, root: &Path, group: GroupOptions) -> NodeHandle {
 }
 
 async fn group_status(node: &NodeHandle, group: &'static str) -> Status {
-    let status = node.ask(move |node| node.status(group));
+    let status = node.query(move |node| node.status(group));
     status.await.flatten().unwrap()
 }
 
@@ -104,7 +104,7 @@ async fn propose_on(
 }
 
 async fn node_metrics(node: &NodeHandle) -> NodeMetrics {
-    node.ask(|node| node.metrics()).await.unwrap()
+    node.query(|node| node.metrics()).await.unwrap()
 }
 
 /// Sends a message with JRaft's framing and waits for the response.
@@ -309,7 +309,7 @@ async fn pending_proposals_are_limited_across_all_groups() {
 
     // Propose all commands in one round, before any disk write can finish.
     let outcomes = node
-        .ask(|node| {
+        .query(|node| {
             let outcomes = Rc::new(RefCell::new(Vec::new()));
             for group in ["one", "two", "two", "one"] {
                 let collected = outcomes.clone();

@@ -52,7 +52,7 @@ async fn service_responds_to_members_and_rejects_unauthenticated_callers() {
     };
     server.handle.serve(CLASS, Arc::new(handler));
     // This round trip ensures that the node has registered the service.
-    server.handle.ask(|_| ()).await.unwrap();
+    server.handle.query(|_| ()).await.unwrap();
 
     assert_eq!(call("hello").await.unwrap(), "hello");
     let error = call("fail").await.unwrap_err().to_string();

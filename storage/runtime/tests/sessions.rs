@@ -98,7 +98,7 @@ async fn open_client_session(nodes: &[(NodeHandle, SumMachine)]) -> SessionId {
 
 async fn leader_index(nodes: &[(NodeHandle, SumMachine)]) -> Option<usize> {
     for (index, (node, _)) in nodes.iter().enumerate() {
-        if node.ask(|node| node.metrics().groups[0].leading).await? {
+        if node.query(|node| node.metrics().groups[0].leading).await? {
             return Some(index);
         }
     }
@@ -165,7 +165,7 @@ async fn retried_commands_are_applied_once_across_leader_restarts() {
     let leader_position = leader_index(&nodes).await.unwrap();
     let metrics = nodes[leader_position]
         .0
-        .ask(|node| node.metrics())
+        .query(|node| node.metrics())
         .await
         .unwrap();
     assert_eq!(metrics.groups[0].sessions, 1);

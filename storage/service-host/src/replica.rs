@@ -221,7 +221,7 @@ impl<S: Service> ServiceMachine<S> {
             self.state.send_signal(Signal::Events(output.events));
         }
 
-        S::encode_answers(&responses)
+        S::encode_responses(&responses)
     }
 }
 

@@ -41,7 +41,7 @@ pub trait Service: Sized + Send + 'static {
         0
     }
 
-    /// Returns the number of responses that [`Service::decode_answers`] yields for a command.
+    /// Returns the number of responses that [`Service::decode_responses`] yields for a command.
     /// Override this if one command stands for several.
     fn response_count(command: &Self::Command) -> usize {
         let _ = command;
@@ -53,9 +53,9 @@ pub trait Service: Sized + Send + 'static {
     /// Decodes the commands of a log entry.
     fn decode(entry: &[u8]) -> Vec<Self::Command>;
     /// Encodes the responses to the commands of an entry.
-    fn encode_answers(responses: &[Self::Response]) -> Bytes;
-    /// Decodes the output of [`Service::encode_answers`].
-    fn decode_answers(content: &[u8]) -> Vec<Self::Response>;
+    fn encode_responses(responses: &[Self::Response]) -> Bytes;
+    /// Decodes the output of [`Service::encode_responses`].
+    fn decode_responses(content: &[u8]) -> Vec<Self::Response>;
 
     /// Returns the highest supported command version. See
     /// [`diwan_storage_log::StateMachine::version`].

@@ -186,7 +186,7 @@ fn take_accept_callback<S: Service>(batch: &mut Batch<S, Waiter<S>>) -> Option<O
 async fn distribute_outcome<S: Service>(batch: Batch<S, Waiter<S>>, proposal: Proposal) {
     let mut responses = proposal
         .await
-        .map(|content| S::decode_answers(&content))
+        .map(|content| S::decode_responses(&content))
         .map(Vec::into_iter);
     let mut commands = batch.commands.into_iter();
 

@@ -45,11 +45,11 @@ impl Service for Reminders {
         json::decode(entry)
     }
 
-    fn encode_answers(responses: &[bool]) -> Bytes {
+    fn encode_responses(responses: &[bool]) -> Bytes {
         json::encode(responses)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<bool> {
+    fn decode_responses(content: &[u8]) -> Vec<bool> {
         json::decode(content)
     }
 
@@ -243,7 +243,7 @@ async fn reminders_ring_after_the_leader_stops() {
     // A member that started empty votes only once it has caught up.
     for (node, _) in &nodes {
         eventually_async("the member to catch up", async || {
-            let status = node.ask(|node| node.status("reminders")).await.flatten();
+            let status = node.query(|node| node.status("reminders")).await.flatten();
             status.is_some_and(|status| status.applied > 0 && status.catching_up_to.is_none())
         })
         .await;
@@ -256,7 +256,7 @@ async fn reminders_ring_after_the_leader_stops() {
         .await
         .unwrap();
 
-    let status = nodes[0].0.ask(|node| node.status("reminders")).await;
+    let status = nodes[0].0.query(|node| node.status("reminders")).await;
     let leader = status.flatten().unwrap().leader.unwrap();
     let leader_index = ids.iter().position(|id| *id == leader).unwrap();
     nodes.remove(leader_index).0.stop().await;
@@ -349,7 +349,7 @@ async fn merged_batches_respect_the_size_limit() {
     let propose = proposer_fn(move |entry: Bytes, _| {
         let count = Reminders::decode(&entry).len();
         sender.send(count).unwrap();
-        let responses = Reminders::encode_answers(&vec![true; count]);
+        let responses = Reminders::encode_responses(&vec![true; count]);
         Box::pin(async { Ok(responses) })
     });
 
@@ -449,7 +449,7 @@ async fn an_accepted_command_is_retried_if_it_was_not_applied() {
     let (state, signals) = State::new(Reminders::default(), None);
     let propose = proposer_fn(|_, on_accepted| async {
         let Some(on_accepted) = on_accepted else {
-            return Ok(Reminders::encode_answers(&[true]));
+            return Ok(Reminders::encode_responses(&[true]));
         };
         on_accepted();
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -22,12 +22,12 @@ pub enum Decoded<'a> {
     },
     /// The next frame exceeds the size limit. Its length is known, so the caller can skip it and
     /// continue.
-    TooLarge(RefusedFrame),
+    TooLarge(OversizedFrame),
 }
 
 /// A frame that was not decoded because it exceeds the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RefusedFrame {
+pub struct OversizedFrame {
     /// The frame's fixed header, from which an error response can be built.
     pub head: Head,
     /// Length of the whole frame.
@@ -111,7 +111,7 @@ pub fn decode(input: &[u8], frame_bytes_max: usize) -> Result<Decoded<'_>, Decod
     let crc_offset = head_bytes as u64 + class_bytes + header_bytes + content_bytes;
     let bytes = crc_offset + crc_bytes;
     if bytes > frame_bytes_max as u64 {
-        return Ok(Decoded::TooLarge(RefusedFrame { head, bytes }));
+        return Ok(Decoded::TooLarge(OversizedFrame { head, bytes }));
     }
 
     // Bounded by `frame_bytes_max`, a usize.

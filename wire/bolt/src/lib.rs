@@ -13,7 +13,7 @@ mod header;
 mod status;
 mod write;
 
-pub use decode::{DecodeError, Decoded, FRAME_BYTES_MAX_DEFAULT, RefusedFrame, decode};
+pub use decode::{DecodeError, Decoded, FRAME_BYTES_MAX_DEFAULT, OversizedFrame, decode};
 pub use frame::{Command, Frame, Head, Kind, Version};
 pub use header::{HeaderError, HeaderMap, write_entry};
 pub use status::Status;

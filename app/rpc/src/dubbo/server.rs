@@ -81,7 +81,7 @@ impl ServerSession {
             Stats::add(&self.connection.stats().requests_draining, 1);
             return reply.send_error(Status::ThreadPoolExhausted, "the server is stopping");
         }
-        if !self.connection.has_room() {
+        if !self.connection.has_capacity() {
             reply.reject(Rejection::Busy, "too many requests are in flight");
             return;
         }

@@ -178,7 +178,7 @@ impl Router {
         connection: &Rc<Connection>,
     ) -> Response {
         Stats::add(&connection.stats().frames_in, 1);
-        let has_room = connection.has_room();
+        let has_room = connection.has_capacity();
 
         let (sender, response) = oneshot::channel();
         let mut reply = RestReply {

@@ -146,7 +146,7 @@ impl ServerBuilder {
     /// Fails if the address is malformed or in use, or if two services have the same unique name.
     pub fn start(self) -> Result<Server, SetupError> {
         let addr = resolve_address(&self.addr)?;
-        diwan_app_trace::requests_are_found_by(crate::trace::current_request_span);
+        diwan_app_trace::set_request_span_finder(crate::trace::current_request_span);
 
         let published = sort_by_unique_name(self.services)?;
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_app_guard::Refused;
+use diwan_app_guard::Blocked;
 use diwan_core_net::Connection;
 use diwan_core_net::bolt::Responder;
 use diwan_wire_hessian::Encode;
@@ -99,7 +99,7 @@ impl Finish {
         resources: Rc<MethodResources>,
         arguments: guard::Arguments,
         now: Instant,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Blocked> {
         // Most resources have no rules.
         let context = self.context.as_ref().filter(|_| resources.have_rules());
         let caller = context.and_then(|context| context.caller());

@@ -176,7 +176,7 @@ fn accept_request(
     }
 
     // Check the capacity first, because the writer itself counts as a request in flight.
-    let has_room = connection.has_room();
+    let has_room = connection.has_capacity();
     let writer = ResponseWriter::new(respond, connection, is_gzip(&head.headers));
     if !has_room {
         return writer.reject(

@@ -57,7 +57,7 @@ struct Arguments {
 
 /// Returns the number of disk syncs so far.
 async fn sync_count(node: &NodeHandle) -> u64 {
-    let metrics = node.ask(|node| node.metrics()).await;
+    let metrics = node.query(|node| node.metrics()).await;
     metrics.map_or(0, |metrics| metrics.disk.sync_seconds.count)
 }
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use diwan_wire_bolt::{
-    Command as Code, Decoded, Frame, FrameWriter, Head, Kind, RefusedFrame, Status, decode,
+    Command as Code, Decoded, Frame, FrameWriter, Head, Kind, OversizedFrame, Status, decode,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -134,7 +134,7 @@ impl BoltSession {
             Stats::add(&stats.requests_draining, 1);
             self.held.push(responder);
             self.held_since.get_or_insert(self.connection.now());
-        } else if !self.connection.has_room() {
+        } else if !self.connection.has_capacity() {
             responder.send_busy();
         } else if frame.head.command != Code::Request {
             Stats::add(&stats.requests_unserved, 1);
@@ -192,7 +192,7 @@ impl BoltSession {
     }
 
     /// Rejects a frame that exceeds `limit`.
-    fn reject_oversized_frame(&mut self, oversized: RefusedFrame, limit: usize) {
+    fn reject_oversized_frame(&mut self, oversized: OversizedFrame, limit: usize) {
         Stats::add(&self.connection.stats().frames_too_large, 1);
         let addr = self.connection.remote();
         let bytes = oversized.bytes;

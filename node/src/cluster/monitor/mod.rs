@@ -110,7 +110,7 @@ impl Monitor {
         let memory: PersistentState = diwan_storage_state_file::load(&path).unwrap_or_default();
         let assessment = Assessment::new(memory.fences.clone());
         let progress_path = data.join("standby");
-        let clock = node.ask(|node| node.clock().clone()).await;
+        let clock = node.query(|node| node.clock().clone()).await;
 
         let monitor = Self {
             node,
@@ -415,7 +415,7 @@ impl Ticker {
         // with an older epoch.
         let epoch = Epoch::from_suffix(&node.cluster_suffix().await?);
 
-        let chosen_terms = node.ask_each(|node| node.chosen_terms()).await?.concat();
+        let chosen_terms = node.query_each(|node| node.chosen_terms()).await?.concat();
         let logs = metrics.groups.iter().map(|group| {
             let chosen = chosen_terms.iter().find(|(name, _)| *name == group.name);
             let log = LogHealth {
@@ -433,7 +433,7 @@ impl Ticker {
             placement: self.placement.clone(),
             wants_to_lead: self.wants_to_lead().await?,
             static_members: self.static_members.clone(),
-            token_rejected_by: node.ask(|node| node.token_rejected_by()).await?,
+            token_rejected_by: node.query(|node| node.token_rejected_by()).await?,
             is_disk_full: disks.any(|disk| disk.wal.full),
             ..HealthReport::default()
         })
@@ -445,7 +445,7 @@ impl Ticker {
             return Some(false);
         }
 
-        let clock_state = node.ask(|node| node.clock().read().state).await?;
+        let clock_state = node.query(|node| node.clock().read().state).await?;
         Some(matches!(
             clock_state,
             ClockState::Trusted | ClockState::Unchecked

@@ -119,7 +119,7 @@ async fn copy_log(node: NodeHandle, log: String) -> bool {
     loop {
         let name = log.clone();
         let host = node.of(&log);
-        let Some(status) = host.ask(move |node| node.status(&name)).await.flatten() else {
+        let Some(status) = host.query(move |node| node.status(&name)).await.flatten() else {
             return false;
         };
         if status.stable >= *required_index.get_or_insert(status.applied) {

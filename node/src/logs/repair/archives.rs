@@ -91,7 +91,7 @@ pub(super) fn start_archive_repair(
 
 async fn log_progress(node: &NodeHandle, log: &str) -> Option<LogProgress> {
     let name = log.to_owned();
-    let status = node.of(log).ask(move |node| node.status(&name)).await??;
+    let status = node.of(log).query(move |node| node.status(&name)).await??;
     Some(LogProgress {
         cluster_id: status.cluster_id.map(|id| id.random),
         cluster_suffix: node.cluster_suffix().await?,
@@ -177,7 +177,7 @@ impl ArchiveWatcher {
     async fn copy_records_before_snapshot(&mut self) -> Result<(), RepairError> {
         let log = self.log;
         let host = self.handle.of(log);
-        let status = host.ask(move |node| Some((node.status(log)?, node.id().clone())));
+        let status = host.query(move |node| Some((node.status(log)?, node.id().clone())));
         let Some((status, own_id)) = status.await.flatten() else {
             return Ok(());
         };

@@ -212,7 +212,7 @@ fn read_rule(rule: &Section<'_>) -> Option<serde_json::Value> {
 /// responses.
 fn request_admission(resource: &Resource, entry: &mut Entry, now_ns: u64) -> Decision {
     let call = Call::default();
-    let decision = resource.ask(&call, entry, now_ns);
+    let decision = resource.check(&call, entry, now_ns);
     if decision == Decision::Pass {
         resource.end(&call, entry, now_ns, false);
     }

@@ -9,7 +9,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use diwan_core_net::{Address, LateAnswers, Listening, Workers};
+use diwan_core_net::{Address, LateResponses, Listening, Workers};
 use tokio::sync::mpsc;
 
 use super::{MeshInner, Port};
@@ -149,7 +149,7 @@ impl MeshInner {
                 // A nonzero ID announces responses that will follow for this connection.
                 if handover_id > 0 {
                     let (responses, to_write) = mpsc::unbounded_channel();
-                    connection.answers = Some(LateAnswers {
+                    connection.answers = Some(LateResponses {
                         number: handover_id,
                         to_write,
                     });

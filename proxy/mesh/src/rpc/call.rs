@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use diwan_app_trace::SpanContext;
-use diwan_core_net::{CloseReason, Connection, LateAnswers};
+use diwan_core_net::{CloseReason, Connection, LateResponses};
 use diwan_core_timer::TimerKey;
 use smallvec::SmallVec;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -90,14 +90,14 @@ impl Caller {
 
     /// Prepares the connection for handover. All further responses are sent to the returned
     /// channel.
-    pub(crate) fn redirect_responses(&self) -> LateAnswers {
+    pub(crate) fn redirect_responses(&self) -> LateResponses {
         let (responses, to_write) = unbounded_channel();
         let handover_id = NEXT_HANDOVER_ID.fetch_add(1, Relaxed);
         self.handover.replace(Some(HandoverChannel {
             handover_id,
             responses,
         }));
-        LateAnswers {
+        LateResponses {
             number: handover_id,
             to_write,
         }

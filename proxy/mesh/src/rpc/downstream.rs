@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use diwan_core_net::{CloseReason, Connection, LateAnswers, Received, Session, Stats};
+use diwan_core_net::{CloseReason, Connection, LateResponses, Received, Session, Stats};
 use tokio::time::Instant;
 
 use super::codec::for_each_frame;
@@ -159,7 +159,7 @@ impl Downstream {
         };
         call.span = span::start_for_request(&request);
 
-        if !caller.connection.has_room() {
+        if !caller.connection.has_capacity() {
             let text = format!(
                 "{}: too many concurrent requests from one caller",
                 call.service
@@ -371,7 +371,7 @@ impl Session for Downstream {
         self.send_go_away();
     }
 
-    fn leave_answers(&mut self) -> Option<LateAnswers> {
+    fn leave_answers(&mut self) -> Option<LateResponses> {
         Some(self.caller.redirect_responses())
     }
 

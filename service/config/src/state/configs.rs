@@ -579,11 +579,11 @@ impl Service for Configs {
         entry::decode_commands(content).unwrap_or_default()
     }
 
-    fn encode_answers(responses: &[CommandResult]) -> Bytes {
+    fn encode_responses(responses: &[CommandResult]) -> Bytes {
         json::encode(responses)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
+    fn decode_responses(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 

@@ -279,11 +279,11 @@ impl Service for Quotas {
         json::decode(entry)
     }
 
-    fn encode_answers(results: &[CommandResult]) -> Bytes {
+    fn encode_responses(results: &[CommandResult]) -> Bytes {
         json::encode(results)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
+    fn decode_responses(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 

@@ -530,11 +530,11 @@ impl Service for RulesLedger {
         json::decode(entry)
     }
 
-    fn encode_answers(outcomes: &[Outcome]) -> Bytes {
+    fn encode_responses(outcomes: &[Outcome]) -> Bytes {
         json::encode(outcomes)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<Outcome> {
+    fn decode_responses(content: &[u8]) -> Vec<Outcome> {
         json::decode(content)
     }
 

@@ -152,7 +152,7 @@ mod tests {
             };
             let apply = |command| broker.apply(context, command, &mut Output::default());
             let results: Vec<_> = commands.into_iter().map(apply).collect();
-            encoded_results.push(Broker::encode_answers(&results).to_vec());
+            encoded_results.push(Broker::encode_responses(&results).to_vec());
         }
 
         let mut snapshot = Vec::new();

@@ -356,11 +356,11 @@ impl Service for Broker {
         entry::decode_commands(entry)
     }
 
-    fn encode_answers(results: &[CommandResult]) -> Bytes {
+    fn encode_responses(results: &[CommandResult]) -> Bytes {
         result::encode_results(results).into()
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
+    fn decode_responses(content: &[u8]) -> Vec<CommandResult> {
         result::decode_results(content)
     }
 

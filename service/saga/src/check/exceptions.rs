@@ -76,7 +76,7 @@ pub(super) fn possible_exceptions(
         .map(|exception| possible_exception(exception, Effect::Rejected, REJECTS_CALL))
         .collect();
     exceptions.push(possible_exception(
-        Exception::no_answer(),
+        Exception::timeout(),
         Effect::Unknown,
         NO_RESPONSE,
     ));

@@ -133,7 +133,7 @@ impl Step<'_> {
         };
         match pending.waits {
             WaitState::Pause(_) => self.send_attempt(pending),
-            WaitState::Answer(_) => self.handle_exception(pending, Exception::no_answer()),
+            WaitState::Answer(_) => self.handle_exception(pending, Exception::timeout()),
             WaitState::Signal(_) => self.pass_deadline(&pending),
             WaitState::Child => self.saga.pending.push(pending),
         }
@@ -252,7 +252,7 @@ impl Step<'_> {
                 self.shared.work.push_back(QueuedWork::Abandon(child));
             }
 
-            let exception = Exception::no_answer();
+            let exception = Exception::timeout();
             let task = self.machine.state(record.state).task();
             let changes_data =
                 task.is_none_or(|task| task.is_for_update || task.is_for_compensation);

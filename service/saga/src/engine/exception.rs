@@ -133,11 +133,17 @@ impl Exception {
 
     /// Creates the exception for a call that timed out.
     #[must_use]
-    pub fn no_answer() -> Self {
+    pub fn timeout() -> Self {
         Self {
             kind: Kind::ReadTimeout,
             ..Self::business("java.net.SocketTimeoutException", "Read timed out")
         }
+    }
+
+    /// The former name of [`Self::timeout`].
+    #[doc(hidden)]
+    pub fn no_answer() -> Self {
+        Self::timeout()
     }
 
     /// Creates the exception for a result that cannot be stored. The call was executed, so its outcome

@@ -267,11 +267,11 @@ impl Service for Sagas {
         }
     }
 
-    fn encode_answers(responses: &[CommandResult]) -> Bytes {
+    fn encode_responses(responses: &[CommandResult]) -> Bytes {
         json::encode(responses)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
+    fn decode_responses(content: &[u8]) -> Vec<CommandResult> {
         json::decode(content)
     }
 

@@ -75,11 +75,11 @@ impl Service for Coordinator {
         Batch::decode(entry).unwrap_or_default().operations
     }
 
-    fn encode_answers(results: &[CommandResult]) -> Bytes {
+    fn encode_responses(results: &[CommandResult]) -> Bytes {
         encode_field(results)
     }
 
-    fn decode_answers(content: &[u8]) -> Vec<CommandResult> {
+    fn decode_responses(content: &[u8]) -> Vec<CommandResult> {
         CommandResults::decode(content).unwrap_or_default().answers
     }
 

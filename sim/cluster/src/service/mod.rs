@@ -320,7 +320,7 @@ impl<P: Script> Simulation<P> {
     fn submit(&mut self, script: &mut P, command: <P::Service as Service>::Command) {
         let entry = P::Service::encode(std::slice::from_ref(&command));
         let response = self.propose(entry);
-        match response.and_then(|response| P::Service::decode_answers(&response).pop()) {
+        match response.and_then(|response| P::Service::decode_responses(&response).pop()) {
             Some(response) => script.on_response(&command, response),
             None => {
                 self.counts.add("commands retried");

@@ -252,7 +252,7 @@ impl TestCluster {
                     .values_mut()
                     .filter_map(|member| member.raft.as_mut())
                 {
-                    raft.nodes_answer(words[1] == "answer");
+                    raft.set_nodes_responding(words[1] == "answer");
                 }
             }
             other => unreachable!("{other}"),

@@ -314,7 +314,7 @@ impl SnapshotDownload {
                 offset,
                 read_partly: Some(true),
             });
-            let chunk = match self.client.ask(member, &request).await? {
+            let chunk = match self.client.request(member, &request).await? {
                 Message::GetFileResponse(chunk) => chunk,
                 other => return Err(FetchError::Unexpected(other.class()).into()),
             };

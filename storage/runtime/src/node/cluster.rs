@@ -26,7 +26,7 @@ pub(crate) fn strip_cluster_suffix(name: &str) -> &str {
 impl NodeHandle {
     /// Returns the cluster's suffix, which may be empty. Returns `None` if the node has stopped.
     pub async fn cluster_suffix(&self) -> Option<String> {
-        self.ask(|node| node.cluster_suffix()).await
+        self.query(|node| node.cluster_suffix()).await
     }
 
     /// See [`Raft::set_electable`].

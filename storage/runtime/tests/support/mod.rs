@@ -117,7 +117,7 @@ impl TestNode {
     }
 
     pub async fn metrics(&self) -> NodeMetrics {
-        self.handle.ask(|node| node.metrics()).await.unwrap()
+        self.handle.query(|node| node.metrics()).await.unwrap()
     }
 
     /// Waits until the node's metrics satisfy `wanted`.

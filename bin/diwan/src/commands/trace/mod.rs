@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use diwan::trace::{Followed, Follower};
+use diwan::trace::{LogTailer, TailCounts};
 use diwan_core_terminal::time::{parse_millis, parse_time};
 use diwan_core_terminal::{TableCell as _, format_table, replace_control_chars};
 use diwan_wire_admin::observe::{self, TraceQuery, TraceSummary};
@@ -192,10 +192,10 @@ fn tail_traces(api: Api<'_>, filter: &SpanFilter) -> Result {
 }
 
 fn follow_digest_logs(directory: &Path, to: &str, once: bool) -> Result {
-    let mut follower = Follower::new(directory, to);
+    let mut follower = LogTailer::new(directory, to);
     loop {
-        match follower.turn() {
-            Ok(followed) if once || followed != Followed::default() => {
+        match follower.send_new_lines() {
+            Ok(followed) if once || followed != TailCounts::default() => {
                 println!(
                     "{} calls sent, {} lines skipped",
                     followed.sent, followed.skipped

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use diwan::mq::{Consumer, Message, MqOptions, Producer, ReceivedMessage, Refused, StartAt};
+use diwan::mq::{Consumer, HandlerFailure, Message, MqOptions, Producer, ReceivedMessage, StartAt};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -34,9 +34,9 @@ fn order_message(number: u64) -> Message {
     })
 }
 
-async fn bill_order(message: ReceivedMessage) -> std::result::Result<(), Refused> {
+async fn bill_order(message: ReceivedMessage) -> std::result::Result<(), HandlerFailure> {
     match message.tag() {
-        Some("refunded") => Err(Refused("refunds are not supported".to_owned())),
+        Some("refunded") => Err(HandlerFailure("refunds are not supported".to_owned())),
         _ => Ok(()),
     }
 }

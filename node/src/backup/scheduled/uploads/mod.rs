@@ -64,7 +64,11 @@ fn applied_indexes(metrics: &NodeMetrics) -> LogIndexes {
 /// Returns the current ends of all logs, or `None` if a leader does not confirm one of them.
 async fn take_mark(backups: &ScheduledBackups) -> Option<Mark> {
     let sources = &backups.sources;
-    let logs = sources.node.ask_each(|node| node.groups()).await?.concat();
+    let logs = sources
+        .node
+        .query_each(|node| node.groups())
+        .await?
+        .concat();
 
     let started_ms = sources.clock.now_ms();
     backups.records.wait_until_current(&logs).await.ok()?;

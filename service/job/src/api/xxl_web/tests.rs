@@ -41,7 +41,7 @@ impl TestClient {
                     .apply(context, command, &mut Output::default())
             };
             let results = Vec::from_iter(Scheduler::decode(&entry).into_iter().map(apply));
-            std::future::ready(Ok(Scheduler::encode_answers(&results)))
+            std::future::ready(Ok(Scheduler::encode_responses(&results)))
         });
 
         let options = Options {

@@ -94,7 +94,7 @@ impl RemotingSession {
             return;
         }
 
-        if !peer.connection.has_room() {
+        if !peer.connection.has_capacity() {
             Stats::add(&peer.connection.stats().requests_busy, 1);
             return peer.send_reply(
                 &command,

@@ -127,7 +127,7 @@ impl RequestQueue {
     fn on_log_reply(self: &Rc<Self>, reply: LogReply) {
         match reply {
             LogReply::Batch(batch_id, Ok(content)) => {
-                let mut results = Coordinator::decode_answers(&content).into_iter();
+                let mut results = Coordinator::decode_responses(&content).into_iter();
                 for (operation, request) in self.take_proposed(batch_id) {
                     match results.next() {
                         Some(result) => self.on_operation_result(operation, request, result),

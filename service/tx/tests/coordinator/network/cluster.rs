@@ -48,7 +48,7 @@ impl Log {
         let results = Vec::from_iter(operations.into_iter().map(|it| state.apply(it, 0)));
         let leader = &self.signals[self.leader.load(SeqCst)];
         let _ = leader.send(Signal::Effects(state.take_effects()));
-        Coordinator::encode_answers(&results)
+        Coordinator::encode_responses(&results)
     }
 }
 
