@@ -1,7 +1,7 @@
 //! A client for Diwan's configuration service and for Nacos 2 and later, over gRPC.
 //!
-//! [`NacosClient::watch`] returns a typed value that follows the published configuration. The client
-//! reconnects by itself, and works with any runtime or none.
+//! [`NacosClient::watch`] returns a typed value that follows the published configuration. The
+//! client reconnects by itself, and works with any runtime or none.
 //!
 //! ```
 //! use diwan::config::{NacosClient, NacosError, NacosOptions};

@@ -1,8 +1,8 @@
 //! Hessian serialization in two dialects: the draft used by SOFA Hessian 3.x, and the final Hessian
 //! 2.0.
 //!
-//! [`#[derive(Hessian)]`](macro@crate::Hessian) implements [`Encode`] and [`Decode`] for a Rust type,
-//! and [`Value`] represents any value. No class is ever instantiated by name.
+//! [`#[derive(Hessian)]`](macro@crate::Hessian) implements [`Encode`] and [`Decode`] for a Rust
+//! type, and [`Value`] represents any value. No class is ever instantiated by name.
 //!
 //! ```
 //! use diwan::hessian::{Decode, Decoder, Dialect, Encode, Encoder};

@@ -1,8 +1,9 @@
 //! Messaging client for RocketMQ's remoting protocol. It works with RocketMQ brokers and with
 //! `diwan server`.
 //!
-//! A [`Producer`] sends messages, also within a transaction. A [`Consumer`] calls a handler for each
-//! message, in the order of its queue. If the handler fails, the message is delivered again later.
+//! A [`Producer`] sends messages, also within a transaction. A [`Consumer`] calls a handler for
+//! each message, in the order of its queue. If the handler fails, the message is delivered again
+//! later.
 //!
 //! ```
 //! use diwan::mq::{Consumer, Message, MqError, MqOptions, Producer};

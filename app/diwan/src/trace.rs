@@ -1,8 +1,8 @@
 //! Distributed tracing for applications, compatible with SOFATracer.
 //!
 //! RPC calls and functions with [`#[diwan::traced]`](macro@crate::traced) record spans, which the
-//! [`Tracer`] exports to a node. A [`SpanContext`] identifies a call within its trace, and travels in
-//! the headers of other protocols:
+//! [`Tracer`] exports to a node. A [`SpanContext`] identifies a call within its trace, and travels
+//! in the headers of other protocols:
 //!
 //! ```
 //! use diwan::trace::{self, SpanContext};

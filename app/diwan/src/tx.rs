@@ -2,8 +2,9 @@
 //! with Diwan and Seata coordinators.
 //!
 //! A [`TxClient`] maintains the connections, and a [`TccAction`] is a branch that is tried and then
-//! committed or rolled back. [`XidFilter`] and [`http`] propagate the transaction to other services.
-//! [`#[diwan::transactional]`](macro@crate::transactional) commits if its function returns `Ok`:
+//! committed or rolled back. [`XidFilter`] and [`http`] propagate the transaction to other
+//! services. [`#[diwan::transactional]`](macro@crate::transactional) commits if its function
+//! returns `Ok`:
 //!
 //! ```
 //! use diwan::rpc::client::block_on;

@@ -40,7 +40,7 @@ impl Orders for Shop {
     }
 
     async fn refuse(&self) -> Result<(), Throwable> {
-        Err(Throwable::new("com.x.Blocked", "sold out"))
+        Err(Throwable::new("com.x.Refused", "sold out"))
     }
 
     async fn sum(&self, ids: Vec<i64>) -> i64 {
@@ -144,6 +144,6 @@ async fn a_generic_call_has_the_values_and_exceptions_of_a_java_provider() {
     );
     assert_eq!(
         thrown.fields[0],
-        ("exceptionClass".into(), Value::str("com.x.Blocked"))
+        ("exceptionClass".into(), Value::str("com.x.Refused"))
     );
 }

@@ -129,8 +129,8 @@ pub struct TailSampler {
 }
 
 impl TailSampler {
-    /// Creates a sampler. One trace in `keep_one_in` is kept unconditionally. A span is buffered for
-    /// `wait`, in case another span causes its trace to be kept.
+    /// Creates a sampler. One trace in `keep_one_in` is kept unconditionally. A span is buffered
+    /// for `wait`, in case another span causes its trace to be kept.
     pub fn new(application: &str, keep_one_in: u32, wait: Duration) -> Self {
         Self {
             application: application.to_owned(),

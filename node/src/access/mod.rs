@@ -1,4 +1,5 @@
-//! Single sign-on, certificates and the audit log. `diwan-core-auth` has the users and their rights.
+//! Single sign-on, certificates and the audit log. `diwan-core-auth` has the users and their
+//! rights.
 
 pub(crate) mod audit;
 pub(crate) mod certificate;

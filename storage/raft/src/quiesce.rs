@@ -1,8 +1,8 @@
 //! Quiescence: an idle group stops its heartbeats and timers.
 //!
 //! Failure detection then moves to the runtime, which pings each node once for all groups. It
-//! notifies every group when a node stops responding or restarts ([`Raft::set_nodes_responding`]). JRaft
-//! nodes do not support this, so a group with a JRaft member never quiesces.
+//! notifies every group when a node stops responding or restarts ([`Raft::set_nodes_responding`]).
+//! JRaft nodes do not support this, so a group with a JRaft member never quiesces.
 
 use crate::message::AppendRequest;
 use crate::progress::ReplicationState;

@@ -35,8 +35,9 @@ pub struct NodeHandle {
 }
 
 impl NodeHandle {
-    /// Returns a handle whose [`run`](Self::run), [`query`](Self::query) and [`call`](Self::call) use the
-    /// thread that hosts `group`. See [`NodeOptions::entries_thread`](crate::NodeOptions::entries_thread).
+    /// Returns a handle whose [`run`](Self::run), [`query`](Self::query) and [`call`](Self::call)
+    /// use the thread that hosts `group`. See
+    /// [`NodeOptions::entries_thread`](crate::NodeOptions::entries_thread).
     #[must_use]
     pub fn of(&self, group: &str) -> Self {
         self.for_companion(

@@ -95,7 +95,7 @@ pub(super) async fn drain_as(
         ));
     }
     if options.hold && caller.own_process.is_some() {
-        return Err(ApiError::invalid("only the rollouts API can hold a drain"));
+        return Err(ApiError::invalid("only the admin API can hold a drain"));
     }
     let deadline = options
         .wait_ms

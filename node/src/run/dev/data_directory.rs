@@ -24,7 +24,8 @@ impl DataDirectory {
         let root = data.parent().unwrap_or(data).to_owned();
         DirBuilder::new().mode(0o700).create(&root)?;
 
-        // The file gets its name only when it is locked, or another node could take it as abandoned.
+        // The file gets its name only when it is locked, or another node could take it as
+        // abandoned.
         let unlocked = root.join("starting");
         let lock = File::create(&unlocked)?;
         lock.lock()?;

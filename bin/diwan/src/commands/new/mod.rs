@@ -238,7 +238,8 @@ fn find_sdk(explicit: Option<&Path>) -> Result<PathBuf, ProjectError> {
     let candidates: Vec<PathBuf> = if let Some(explicit) = explicit {
         vec![explicit.to_owned()]
     } else {
-        // The link is resolved first, so that a symbolic link on PATH leads to the unpacked tarball.
+        // The link is resolved first, so that a symbolic link on PATH leads to the unpacked
+        // tarball.
         let binary = std::env::current_exe().and_then(fs::canonicalize).ok();
         let prefix = binary.as_deref().and_then(|path| path.ancestors().nth(2));
         let installed = prefix.map(|prefix| prefix.join("share/diwan/sdk"));
