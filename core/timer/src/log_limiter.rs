@@ -1,7 +1,8 @@
 //! A limit on repeated log lines.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Allows a number of log lines in each period, so that a peer that retries cannot fill the log.
 #[derive(Debug)]
@@ -30,7 +31,7 @@ impl LogRateLimiter {
 
     /// Counts a line. If it may be written, returns the number of lines suppressed since the last.
     pub fn allow_line(&self, now: Instant) -> Option<u64> {
-        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = self.usage.lock();
         if usage
             .period_start
             .is_none_or(|start| now.duration_since(start) >= self.period)
