@@ -111,6 +111,10 @@ impl RetainedEntries for LogEntries {
         self.entries.read(index)
     }
 
+    fn yielding_part_bytes(&self) -> Option<u64> {
+        self.entries.yielding_part_bytes()
+    }
+
     fn shorten(&self) {
         let log = self.log;
         self.node.run(move |node| node.snapshot(log));

@@ -72,6 +72,10 @@ pub trait RetainedEntries: Send + Sync {
     /// Each file must end with the CRC-32C of its other bytes.
     fn attachments(&self) -> &Path;
 
+    /// Returns the bytes after which the writer of a large file should sync, so that the node's other
+    /// logs do not wait. Returns `None` while those are idle.
+    fn yielding_part_bytes(&self) -> Option<u64>;
+
     /// Verifies an attachment, and downloads it from another member if it is corrupt or missing.
     /// Returns whether the state needs the file and the file is intact afterwards.
     fn repair_attachment(&self, name: String) -> Task<'_, bool>;

@@ -17,6 +17,8 @@ pub struct WriteQueue {
     pending: VecDeque<(GroupId, Write)>,
     batch: Batch,
     part_bytes: u64,
+    /// See [`WriteQueue::limit_syncs`].
+    sync_bytes_max: Option<u64>,
     full: bool,
 }
 
@@ -41,17 +43,28 @@ impl WriteQueue {
             pending: VecDeque::new(),
             batch: Batch::new(),
             part_bytes,
+            sync_bytes_max: None,
             full: false,
         }
+    }
+
+    /// Makes [`Self::flush`] sync the log after about this many bytes, so that the disk never has
+    /// much work ahead of another log's sync. An entry is never split.
+    pub fn limit_syncs(&mut self, bytes_max: Option<u64>) {
+        self.sync_bytes_max = bytes_max;
+    }
+
+    fn batch_bytes(&self) -> u64 {
+        self.part_bytes.min(self.sync_bytes_max.unwrap_or(u64::MAX))
     }
 
     /// Queues a write of a group.
     pub fn push(&mut self, group: GroupId, write: Write) {
         let weight: usize = write.append.iter().map(Entry::weight).sum();
-        if weight as u64 <= self.part_bytes {
+        if weight as u64 <= self.batch_bytes() {
             self.pending.push_back((group, write));
         } else {
-            let parts = split_write(write, self.part_bytes);
+            let parts = split_write(write, self.batch_bytes());
             self.pending
                 .extend(parts.into_iter().map(|part| (group, part)));
         }
@@ -78,7 +91,7 @@ impl WriteQueue {
             self.batch.clear();
             let mut count = 0;
             for (group, write) in &self.pending {
-                if self.batch.bytes() > self.part_bytes {
+                if count > 0 && self.batch.bytes() > self.batch_bytes() {
                     break;
                 }
                 store::add_to_batch(&mut self.batch, *group, write);
@@ -99,6 +112,11 @@ impl WriteQueue {
             flushed.bytes += bytes;
             for (group, write) in self.pending.drain(..count) {
                 flushed.groups.insert(group, write.sequence);
+            }
+
+            // The caller syncs the last batch.
+            if self.sync_bytes_max.is_some() && !self.pending.is_empty() {
+                wal.sync()?;
             }
         }
 

@@ -85,6 +85,9 @@ fn run_simulation(seed: u64) -> (u64, u64) {
     let mut early_hard_states = 0;
 
     for step in 0..600 {
+        // With odd seeds, the queue yields to other logs from time to time.
+        queue.limit_syncs((seed % 2 == 1 && step % 7 < 4).then_some(2 << 10));
+
         // Usually queue a write. Sometimes limit the disk's capacity, or lift the limit.
         match random.below(60) {
             0 => disk.set_capacity(Some(disk.used_bytes() + random.below(300_000))),
@@ -191,4 +194,34 @@ fn durable_writes_survive_full_disks_and_crashes() {
             && early_hard_states > diwan_sim_cluster::sample_size(1000),
         "{full_steps} {early_hard_states}"
     );
+}
+
+#[test]
+fn a_limit_syncs_a_large_write_in_parts_and_reports_it_once() {
+    for (limit, expected_syncs) in [(None, 0), (Some(4 << 10), 9)] {
+        let disk = SimDisk::new(1);
+        let (mut wal, _) = Wal::open(disk.clone(), OPTIONS).unwrap();
+        wal.maintain(u64::MAX).unwrap();
+        wal.maintain(u64::MAX).unwrap();
+        let mut queue = WriteQueue::new(64 << 10);
+        queue.limit_syncs(limit);
+
+        let append = (1..=10).map(|index| Entry {
+            id: LogId { term: 1, index },
+            payload: Payload::Data(vec![7; 5_000].into()),
+        });
+        let write = Write {
+            sequence: 1,
+            hard_state: None,
+            reset: None,
+            append: append.collect(),
+            compact: None,
+        };
+        queue.push(GroupId(0), write);
+
+        let syncs_before = disk.counts().syncs;
+        let flushed = queue.flush(&mut wal).unwrap();
+        assert_eq!(disk.counts().syncs - syncs_before, expected_syncs);
+        assert_eq!(flushed.groups, BTreeMap::from([(GroupId(0), 1)]));
+    }
 }

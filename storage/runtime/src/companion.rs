@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 
 use crate::dial::DialOptions;
 use crate::directory::{DataDirectory, DirectoryError};
+use crate::disk_priority::PrioritySyncs;
 use crate::error::StartError;
 use crate::integrity::DamageList;
 use crate::node::{Node, Task, strip_cluster_suffix};
@@ -38,6 +39,7 @@ pub(crate) struct SharedState {
     pub(crate) has_log: AtomicBool,
     companion_members: Mutex<BTreeSet<PeerId>>,
     pub(crate) damage: DamageList,
+    pub(crate) priority_syncs: Arc<PrioritySyncs>,
 }
 
 impl SharedState {
@@ -48,6 +50,7 @@ impl SharedState {
             has_log: AtomicBool::new(false),
             companion_members: Mutex::default(),
             damage,
+            priority_syncs: Arc::default(),
         })
     }
 

@@ -13,6 +13,8 @@ use diwan_storage_raft::Write;
 use diwan_storage_replica::{FlushOutcome, WriteQueue};
 use diwan_storage_wal::{GroupId, OsDirectory, Wal};
 
+use crate::clock;
+use crate::disk_priority::DiskPriority;
 use crate::integrity::TailMarker;
 
 /// Writes from one round of the node, each with its group.
@@ -88,6 +90,7 @@ impl DiskThread {
         wal: Wal<OsDirectory>,
         mut marker: TailMarker,
         segment_bytes: u32,
+        priority: DiskPriority,
         notify: impl Fn(DiskEvent) + Send + 'static,
     ) -> io::Result<Self> {
         marker.advance(wal.durable_position().segment);
@@ -98,7 +101,7 @@ impl DiskThread {
             .name("diwan-disk".into())
             .spawn(move || {
                 if let Err(error) =
-                    run_disk_thread(wal, marker, batch_bytes, &job_receiver, &notify)
+                    run_disk_thread(wal, marker, batch_bytes, &priority, &job_receiver, &notify)
                 {
                     tracing::error!(%error, "write-ahead log failed; stopping this node");
                     notify(DiskEvent::Failed(error));
@@ -140,6 +143,7 @@ fn run_disk_thread(
     mut wal: Wal<OsDirectory>,
     mut marker: TailMarker,
     batch_bytes: u64,
+    priority: &DiskPriority,
     job_receiver: &mpsc::Receiver<WriteJob>,
     notify: &impl Fn(DiskEvent),
 ) -> Result<(), diwan_storage_wal::Error> {
@@ -164,6 +168,9 @@ fn run_disk_thread(
         // Under load, this pause lets more writes accumulate, so that one sync covers them all.
         thread::sleep(next_batch_at.saturating_duration_since(Instant::now()));
         let batch_started = Instant::now();
+        let part_bytes = priority.yielding_part_bytes(clock::now());
+        queue.limit_syncs(part_bytes);
+
         let mut jobs = 0;
         let mut writes = 0;
         // The batch is the first job, unless the wait has timed out, and all jobs behind it.
@@ -199,6 +206,9 @@ fn run_disk_thread(
             next_stats_at = now + STATS_INTERVAL;
             wal.set_busy(std::mem::take(&mut recent_bytes) >= BUSY_BYTES_MIN);
         }
+        if written > 0 {
+            priority.record_sync(now - sync_started, clock::now());
+        }
         let synced = (written > 0).then(|| SyncStats {
             sync_micros: u64::try_from((now - sync_started).as_micros()).unwrap_or(u64::MAX),
             writes,
@@ -215,6 +225,23 @@ fn run_disk_thread(
         }
 
         // Maintenance needs a budget of twice the batch to keep the log within its space bound.
-        wal.maintain(MAINTENANCE_BYTES.max(2 * written))?;
+        maintain_in_parts(&mut wal, MAINTENANCE_BYTES.max(2 * written), part_bytes)?;
+    }
+}
+
+/// Spends a budget for maintenance. A new file is synced after each part.
+fn maintain_in_parts(
+    wal: &mut Wal<OsDirectory>,
+    mut budget_bytes: u64,
+    part_bytes: Option<u64>,
+) -> Result<(), diwan_storage_wal::Error> {
+    loop {
+        let bytes = budget_bytes.min(part_bytes.unwrap_or(u64::MAX));
+        let outcome = wal.maintain(bytes)?;
+
+        budget_bytes = budget_bytes.saturating_sub(outcome.written_bytes.max(bytes));
+        if budget_bytes == 0 || !outcome.has_more_work {
+            return Ok(());
+        }
     }
 }

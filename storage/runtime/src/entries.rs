@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_storage_log::LogTime;
@@ -12,6 +13,7 @@ use diwan_storage_replica::store;
 use diwan_storage_wal::{GroupId, OsFile, Reader};
 
 use crate::companion::SharedState;
+use crate::disk_priority::PrioritySyncs;
 use crate::integrity::{DamageList, wal_damage};
 use crate::node::Node;
 
@@ -23,6 +25,7 @@ pub struct EntryReader {
     attachments: PathBuf,
     wal_directory: PathBuf,
     damage: DamageList,
+    priority_syncs: Arc<PrioritySyncs>,
 }
 
 impl EntryReader {
@@ -40,6 +43,7 @@ impl EntryReader {
             attachments,
             wal_directory,
             damage: shared.damage.clone(),
+            priority_syncs: shared.priority_syncs.clone(),
         }
     }
 
@@ -47,6 +51,13 @@ impl EntryReader {
     /// them together with a snapshot. Each file must end with the CRC-32C of its other bytes.
     pub fn attachments(&self) -> &Path {
         &self.attachments
+    }
+
+    /// Returns the bytes after which the writer of a large attachment should sync, or `None` if the
+    /// node's other logs are idle.
+    #[doc(hidden)]
+    pub fn yielding_part_bytes(&self) -> Option<u64> {
+        self.priority_syncs.yielding_part_bytes(crate::clock::now())
     }
 
     /// Returns the command at `index` and its log time. Returns `None` if the entry is compacted,

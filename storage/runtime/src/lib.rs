@@ -34,6 +34,7 @@ mod copy;
 mod dial;
 mod directory;
 mod disk;
+mod disk_priority;
 mod entries;
 mod error;
 mod external_log;

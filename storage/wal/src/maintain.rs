@@ -23,6 +23,9 @@ use crate::wal::{SpaceAllowance, Wal};
 
 /// Number of files kept ready: the next segment and the reserve.
 const READY_FILES: usize = 2;
+/// Number of further free files that a busy log keeps. Its live entries often shrink and grow by
+/// that much, and deleting a large file can block all syncs on its disk for tens of milliseconds.
+const BUSY_SPARES: u64 = 4;
 /// Maximum number of bytes rewritten in one batch.
 const REWRITE_BYTES: u64 = 1 << 20;
 /// Minimum number of bytes worth rewriting in one batch. It is lower for small segments.
@@ -104,7 +107,8 @@ impl<D: Directory> Wal<D> {
     }
 
     /// Suspends or resumes [`Wal::delete_free_segments`]. A busy log would soon replace each deleted
-    /// file, and fill the new one with zeros first. The general space bound still applies.
+    /// file, and fill the new one with zeros first. It may exceed the general space bound by four
+    /// free files.
     pub fn set_busy(&mut self, is_busy: bool) {
         self.is_busy = is_busy;
     }
@@ -176,7 +180,9 @@ impl<D: Directory> Wal<D> {
     }
 
     fn is_over_bound(&self) -> bool {
-        let bound = (2 + READY_FILES as u64) * self.segment_bytes();
+        let keeps_spares = self.deletes_free_segments && self.is_busy;
+        let busy_spares = if keeps_spares { BUSY_SPARES } else { 0 };
+        let bound = (2 + READY_FILES as u64 + busy_spares) * self.segment_bytes();
         self.bytes_over_twice_live() + self.files.unused_bytes() > bound || self.has_surplus()
     }
 

@@ -36,7 +36,18 @@ impl MessageLog {
             move || lookup(&store, access)
         };
 
-        let result = match readers.disk.run(lookup_with(Access::Local)).await? {
+        let share = self
+            .0
+            .log
+            .yielding_part_bytes()
+            .map(|_| readers.share.clone());
+        let lookup_locally = lookup_with(Access::Local);
+        let local_read = readers.disk.run(move || match share {
+            Some(share) => share.run(lookup_locally),
+            None => lookup_locally(),
+        });
+
+        let result = match local_read.await? {
             Err(SegmentError::NotCached) => {
                 let read = readers
                     .tier_outage

@@ -32,6 +32,7 @@ mod priority;
 mod produce;
 mod pulls;
 mod read_ahead;
+mod read_share;
 mod readers;
 mod remoting;
 mod remoting_message;
@@ -312,7 +313,9 @@ impl MessageLog {
             finding_counts: Mutex::default(),
             unreachable_peers: peers::UnreachablePeers::default(),
             waiters,
-            store: Arc::new(SegmentStore::new(log.attachments().to_owned(), tier)),
+            store: Arc::new(
+                SegmentStore::new(log.attachments().to_owned(), tier).yielding_like(log.clone()),
+            ),
             log,
             cache: FifoCache::new(deliver::CACHE_BYTES),
             readers: readers::ReadLimits::default(),

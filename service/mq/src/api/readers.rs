@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use super::read_share::ReadShare;
 use super::tier_outage::TierOutage;
 
 /// Maximum time that a read waits for its turn at the object store. Without this limit, the queue
@@ -21,6 +22,7 @@ pub(super) struct ReadLimits {
     pub(super) store: BlockingReadLimit,
     pub(super) scans: BlockingReadLimit,
     pub(super) tier_outage: TierOutage,
+    pub(super) share: Arc<ReadShare>,
 }
 
 impl Default for ReadLimits {
@@ -30,6 +32,7 @@ impl Default for ReadLimits {
             store: BlockingReadLimit::new(16).with_wait_max(STORE_WAIT_MAX),
             scans: BlockingReadLimit::new(2).with_wait_max(SCAN_WAIT_MAX),
             tier_outage: TierOutage::default(),
+            share: Arc::default(),
         }
     }
 }

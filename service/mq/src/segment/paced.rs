@@ -6,17 +6,18 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use diwan_core_platform::set_direct_io;
 
-/// Size of one write with [`Pace::Fast`].
+/// Maximum size of one write.
 const PART_BYTES: usize = 1 << 20;
 /// Size of one write with [`Pace::Gentle`].
 const GENTLE_PART_BYTES: usize = 256 << 10;
 /// Alignment of the memory, the offset and the size that direct I/O needs.
 const ALIGNMENT: usize = 4 << 10;
-/// Number of bytes after which the file is synced with [`Pace::Fast`].
+/// Maximum number of bytes between two syncs.
 const UNSYNCED_BYTES_MAX: usize = 2 << 20;
 /// Time after which a gentle writer becomes fast. On a slow disk, the log would otherwise grow for
 /// minutes.
@@ -27,12 +28,16 @@ const GENTLE_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) enum Pace {
     /// Syncs each part, and then leaves the disk alone for as long as that took.
     Gentle,
-    /// Does not pause, so that it keeps up with the log.
+    /// Does not pause, so that it keeps up with the log. Its parts are small while it yields.
     Fast,
 }
 
+/// Returns the bytes after which a writer must sync, or `None` while the other logs are idle.
+pub(super) type YieldingPart = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
+
 pub(super) struct PacedFileWriter {
     file: File,
+    yielding_part: YieldingPart,
     gentle_until: Instant,
     is_direct: bool,
     /// Padding up to `start`, and then the bytes of the current part. It is never reallocated.
@@ -40,29 +45,35 @@ pub(super) struct PacedFileWriter {
     start: usize,
     /// Size of the current part when it is complete.
     part_bytes: usize,
+    /// The number of unsynced bytes at which the file is synced after the current part.
+    sync_bytes: usize,
     unsynced_bytes: usize,
 }
 
 impl PacedFileWriter {
     /// `file` must be empty.
-    pub(super) fn new(file: File, pace: Pace) -> Self {
+    pub(super) fn new(file: File, pace: Pace, yielding_part: YieldingPart) -> Self {
         let mut buffer = Vec::<u8>::with_capacity(ALIGNMENT + PART_BYTES);
         let start = buffer.as_ptr().align_offset(ALIGNMENT);
         buffer.resize(start, 0);
 
-        let (gentle_time, part_bytes) = match pace {
-            Pace::Gentle => (GENTLE_TIME_MAX, GENTLE_PART_BYTES),
-            Pace::Fast => (Duration::ZERO, PART_BYTES),
+        let gentle_time = match pace {
+            Pace::Gentle => GENTLE_TIME_MAX,
+            Pace::Fast => Duration::ZERO,
         };
         let mut writer = Self {
             file,
+            yielding_part,
             gentle_until: Instant::now() + gentle_time,
             is_direct: false,
             buffer,
             start,
-            part_bytes,
+            part_bytes: 0,
+            sync_bytes: 0,
             unsynced_bytes: 0,
         };
+        writer.choose_next_part();
+
         // Some file systems have no direct I/O.
         let _ = writer.set_direct(true);
         writer
@@ -80,6 +91,19 @@ impl PacedFileWriter {
         set_direct_io(&self.file, is_direct)?;
         self.is_direct = is_direct;
         Ok(())
+    }
+
+    fn choose_next_part(&mut self) {
+        self.sync_bytes = if Instant::now() < self.gentle_until {
+            GENTLE_PART_BYTES
+        } else {
+            let bytes = (self.yielding_part)().unwrap_or(u64::MAX);
+            bytes.min(UNSYNCED_BYTES_MAX as u64) as usize
+        };
+        self.part_bytes = self
+            .sync_bytes
+            .clamp(1, PART_BYTES)
+            .next_multiple_of(ALIGNMENT);
     }
 
     fn write_part(&mut self) -> io::Result<()> {
@@ -102,16 +126,15 @@ impl PacedFileWriter {
 
         self.unsynced_bytes += self.buffer.len() - self.start;
         self.buffer.truncate(self.start);
-        if is_gentle || self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+        if self.unsynced_bytes >= self.sync_bytes {
             diwan_core_directories::sync_data(&self.file)?;
             self.unsynced_bytes = 0;
         }
 
         if is_gentle {
             std::thread::sleep(started.elapsed());
-        } else {
-            self.part_bytes = PART_BYTES;
         }
+        self.choose_next_part();
         Ok(())
     }
 }
@@ -140,6 +163,13 @@ mod tests {
 
     use super::*;
 
+    /// The other logs become active and idle while a file is written.
+    fn changing_parts() -> YieldingPart {
+        let parts = [None, Some(256 << 10), Some(300_001), Some(4 << 20), Some(1)];
+        let next = parking_lot::Mutex::new(parts.into_iter().cycle());
+        Arc::new(move || next.lock().next().flatten())
+    }
+
     #[test]
     fn the_file_has_exactly_the_written_bytes_with_and_without_direct_io() {
         let directory = tempfile::tempdir().unwrap();
@@ -148,7 +178,8 @@ mod tests {
         for (is_direct, pace) in [(true, Pace::Fast), (false, Pace::Gentle)] {
             for size in [0, 1, ALIGNMENT, PART_BYTES, 3 * PART_BYTES + 7] {
                 let content: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
-                let mut writer = PacedFileWriter::new(File::create(&path).unwrap(), pace);
+                let mut writer =
+                    PacedFileWriter::new(File::create(&path).unwrap(), pace, changing_parts());
                 if !is_direct {
                     writer.set_direct(false).unwrap();
                 }

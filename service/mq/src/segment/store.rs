@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use diwan_service_role::RetainedEntries;
 use parking_lot::{Mutex, RwLock};
 
 use super::cache::FifoCache;
 use super::error::{ErrorCounts, SegmentError};
 use super::file::{Access, ChunkCache, FileSource, SegmentFile};
 use super::format::NONE;
-use super::paced::{Pace, PacedFileWriter};
+use super::paced::{Pace, PacedFileWriter, YieldingPart};
 use super::tier::Tier;
 use super::write::{LogEntry, RetainedSelection, SegmentWriter};
 use crate::state::{
@@ -45,6 +46,7 @@ pub struct SegmentStore {
     errors: ErrorCounts,
     /// The time at which the last file was finished.
     last_written: Mutex<Option<Instant>>,
+    yielding_part: YieldingPart,
 }
 
 fn cache_key(segment: &Segment) -> (u64, u64) {
@@ -69,6 +71,15 @@ impl SegmentStore {
             rename_lock: RwLock::default(),
             errors: ErrorCounts::default(),
             last_written: Mutex::default(),
+            yielding_part: Arc::new(|| None),
+        }
+    }
+
+    /// Makes the store sync new files in parts of the size that `log` asks for.
+    pub(crate) fn yielding_like(self, log: Arc<dyn RetainedEntries>) -> Self {
+        Self {
+            yielding_part: Arc::new(move || log.yielding_part_bytes()),
+            ..self
         }
     }
 
@@ -214,7 +225,7 @@ impl SegmentStore {
 
         let path = self.directory.join(temporary);
         let created = File::create(&path)
-            .and_then(|file| write(PacedFileWriter::new(file, pace)))
+            .and_then(|file| write(PacedFileWriter::new(file, pace, self.yielding_part.clone())))
             .and_then(PacedFileWriter::finish)
             .and_then(|()| install(&path))
             .and_then(|()| diwan_core_directories::sync_all(&File::open(&self.directory)?));

@@ -18,6 +18,7 @@ use super::{Node, NodeCounters, Task, WalWriter, spawn_worker};
 use crate::admission::Admission;
 use crate::clock;
 use crate::disk::DiskThread;
+use crate::disk_priority::DiskPriority;
 use crate::error::StartError;
 use crate::group::{GroupOptions, HostedGroup};
 use crate::integrity::{FailedRepairs, TailMarker};
@@ -78,8 +79,19 @@ impl Node {
 
         let directories = shared.directory().wal_directories();
         let own_directories = &directories[usize::from(is_companion)..];
-        let wal_writers =
-            start_wal_writers(wals, own_directories, options.wal.segment_bytes, &tasks)?;
+        let syncs = &shared.priority_syncs;
+        let priorities = [
+            DiskPriority::High(syncs.clone()),
+            DiskPriority::Low(syncs.clone()),
+        ];
+        let priorities = priorities.into_iter().skip(usize::from(is_companion));
+        let wal_writers = start_wal_writers(
+            wals,
+            own_directories,
+            priorities,
+            options.wal.segment_bytes,
+            &tasks,
+        )?;
         let file_worker =
             spawn_worker("diwan-files").map_err(io_error("cannot start the file I/O thread"))?;
         let snapshot_worker = spawn_worker("diwan-snapshots")
@@ -244,16 +256,17 @@ fn restore_snapshot(
 fn start_wal_writers(
     wals: Vec<Wal<OsDirectory>>,
     directories: &[PathBuf],
+    priorities: impl Iterator<Item = DiskPriority>,
     segment_bytes: u32,
     tasks: &mpsc::UnboundedSender<Task>,
 ) -> Result<Vec<WalWriter>, StartError> {
     let mut wal_writers = Vec::new();
-    for (wal_index, wal) in wals.into_iter().enumerate() {
+    for (wal_index, (wal, priority)) in wals.into_iter().zip(priorities).enumerate() {
         let reader = wal.reader();
         let counts = DiskHistograms::new(wal.stats());
         let event_tasks = tasks.clone();
         let marker = TailMarker::read(&directories[wal_index]);
-        let disk = DiskThread::start(wal, marker, segment_bytes, move |event| {
+        let disk = DiskThread::start(wal, marker, segment_bytes, priority, move |event| {
             let event = move |node: &Rc<Node>| node.handle_disk_event(wal_index, event);
             let _ = event_tasks.send(Box::new(event));
         });
