@@ -31,13 +31,17 @@ fn main() {
             "origin/*",
         ])
         .filter(|branches| !branches.is_empty())?;
-        git(&["config", "--get", "remote.origin.url"])
+        git(&["remote", "get-url", "origin"])
     };
     let repository = std::env::var("DIWAN_REPOSITORY")
         .ok()
         .or_else(pushed_to_origin);
     let repository = public_url(&repository.unwrap_or_default()).unwrap_or_default();
-    let full_commit = git(&["rev-parse", "HEAD"]).unwrap_or_default();
+    // Sources that were unpacked inside another repository must not take its commit.
+    let is_own_repository = git(&["rev-parse", "--show-prefix"]).as_deref() == Some("bin/diwan/");
+    let full_commit = git(&["rev-parse", "HEAD"])
+        .filter(|_| is_own_repository)
+        .unwrap_or_default();
     println!("cargo::rustc-env=DIWAN_GIT_URL={repository}");
     println!("cargo::rustc-env=DIWAN_GIT_COMMIT={full_commit}");
     println!("cargo::rerun-if-env-changed=DIWAN_REPOSITORY");

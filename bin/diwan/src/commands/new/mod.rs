@@ -142,7 +142,8 @@ fn parse_name(text: &str) -> Result<String, NameError> {
 }
 
 fn parse_git_url(text: &str) -> Result<String, &'static str> {
-    remote::public_url(text).ok_or("expected a URL such as https://HOST/PATH or git@HOST:PATH")
+    remote::public_url(text)
+        .ok_or("expected a URL such as https://HOST/PATH or git@HOST:PATH, without a query")
 }
 
 impl super::RunCommand for New {
@@ -204,9 +205,14 @@ fn create_project(
     }
 
     if git_url.is_none() && diwan.is_none() {
+        let remedy = if GIT_COMMIT.is_empty() {
+            "set `git` and `rev` of the dependency in its Cargo.toml"
+        } else {
+            "create it with --git URL"
+        };
         eprintln!(
             "warning: this binary knows no git repository with its commit, so the project depends \
-             on a path and builds only on this host. To share the project, create it with --git URL"
+             on a path and builds only on this host. To share the project, {remedy}"
         );
     }
 
