@@ -115,6 +115,10 @@ impl RetainedEntries for LogEntries {
         self.entries.yielding_part_bytes()
     }
 
+    fn are_other_logs_active(&self) -> bool {
+        self.entries.are_other_logs_active()
+    }
+
     fn shorten(&self) {
         let log = self.log;
         self.node.run(move |node| node.snapshot(log));

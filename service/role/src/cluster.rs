@@ -72,9 +72,12 @@ pub trait RetainedEntries: Send + Sync {
     /// Each file must end with the CRC-32C of its other bytes.
     fn attachments(&self) -> &Path;
 
-    /// Returns the bytes after which the writer of a large file should sync, so that the node's other
-    /// logs do not wait. Returns `None` while those are idle.
+    /// Returns the bytes after which the writer of a large file should sync, so that the node's
+    /// other logs do not wait. Returns `None` while those are idle, or on another device.
     fn yielding_part_bytes(&self) -> Option<u64>;
+
+    /// Returns whether another log of the node has written recently.
+    fn are_other_logs_active(&self) -> bool;
 
     /// Verifies an attachment, and downloads it from another member if it is corrupt or missing.
     /// Returns whether the state needs the file and the file is intact afterwards.

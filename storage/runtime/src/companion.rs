@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use crate::dial::DialOptions;
 use crate::directory::{DataDirectory, DirectoryError};
-use crate::disk_priority::PrioritySyncs;
+use crate::disk_priority::{PrioritySyncs, share_a_device};
 use crate::error::StartError;
 use crate::integrity::DamageList;
 use crate::node::{Node, Task, strip_cluster_suffix};
@@ -44,13 +44,14 @@ pub(crate) struct SharedState {
 
 impl SharedState {
     pub(crate) fn new(directory: DataDirectory, damage: DamageList) -> Arc<Self> {
+        let shares_device = share_a_device(&directory.wal_directories());
         Arc::new(Self {
             cluster_suffix: Mutex::new(directory.cluster().map(Arc::from)),
             directory: Mutex::new(directory),
             has_log: AtomicBool::new(false),
             companion_members: Mutex::default(),
             damage,
-            priority_syncs: Arc::default(),
+            priority_syncs: Arc::new(PrioritySyncs::new(shares_device)),
         })
     }
 

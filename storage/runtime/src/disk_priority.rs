@@ -3,6 +3,9 @@
 //! A sync waits for everything that the device has been given before. While the other logs are in
 //! use, the writers of retained entries therefore sync in small parts.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -21,18 +24,26 @@ const PART_BYTES_MAX: u64 = 4 << 20;
 pub(crate) struct PrioritySyncs {
     active_until_micros: AtomicU64,
     fastest_micros: AtomicU64,
+    shares_device: bool,
 }
 
-impl Default for PrioritySyncs {
-    fn default() -> Self {
-        Self {
-            active_until_micros: AtomicU64::new(0),
-            fastest_micros: AtomicU64::new(u64::MAX),
-        }
+/// Returns false if two directories are known to be on different file systems.
+pub(crate) fn share_a_device(directories: &[PathBuf; 2]) -> bool {
+    match directories.each_ref().map(fs::metadata) {
+        [Ok(first), Ok(second)] => first.dev() == second.dev(),
+        _ => true,
     }
 }
 
 impl PrioritySyncs {
+    pub(crate) fn new(shares_device: bool) -> Self {
+        Self {
+            active_until_micros: AtomicU64::new(0),
+            fastest_micros: AtomicU64::new(u64::MAX),
+            shares_device,
+        }
+    }
+
     pub(crate) fn record(&self, duration: Duration, now: Time) {
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.fastest_micros.fetch_min(micros, Relaxed);
@@ -40,14 +51,19 @@ impl PrioritySyncs {
             .store(now.0 + ACTIVE_MICROS, Relaxed);
     }
 
+    /// Returns whether a log with priority has written recently.
+    pub(crate) fn is_active(&self, now: Time) -> bool {
+        now.0 < self.active_until_micros.load(Relaxed)
+    }
+
     /// Returns the bytes after which other writers should sync, or `None` if they need not yield.
     pub(crate) fn yielding_part_bytes(&self, now: Time) -> Option<u64> {
-        let is_active = now.0 < self.active_until_micros.load(Relaxed);
+        let must_yield = self.shares_device && self.is_active(now);
         let bytes = self
             .fastest_micros
             .load(Relaxed)
             .saturating_mul(BYTES_PER_MICRO);
-        is_active.then(|| bytes.clamp(PART_BYTES_MIN, PART_BYTES_MAX))
+        must_yield.then(|| bytes.clamp(PART_BYTES_MIN, PART_BYTES_MAX))
     }
 }
 
@@ -78,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_log_yields_only_to_recent_syncs_of_a_higher_priority() {
-        let syncs = Arc::<PrioritySyncs>::default();
+        let syncs = Arc::new(PrioritySyncs::new(true));
         let high = DiskPriority::High(syncs.clone());
         let low = DiskPriority::Low(syncs);
 
@@ -92,8 +108,20 @@ mod tests {
     }
 
     #[test]
+    fn writes_to_another_device_do_not_yield() {
+        let root = tempfile::tempdir().unwrap();
+        let own = root.path().to_owned();
+        assert!(share_a_device(&[own.clone(), own.clone()]));
+
+        let syncs = PrioritySyncs::new(share_a_device(&[own, "/dev".into()]));
+        syncs.record(Duration::ZERO, Time(0));
+        assert!(syncs.is_active(Time(1)));
+        assert_eq!(syncs.yielding_part_bytes(Time(1)), None);
+    }
+
+    #[test]
     fn parts_follow_the_fastest_sync_because_a_slow_one_may_have_waited_for_them() {
-        let syncs = PrioritySyncs::default();
+        let syncs = PrioritySyncs::new(true);
         for (sync_micros, expected_kib) in
             [(10_000, 4_096), (1_000, 1_000), (50_000, 1_000), (90, 256)]
         {

@@ -54,10 +54,16 @@ impl EntryReader {
     }
 
     /// Returns the bytes after which the writer of a large attachment should sync, or `None` if the
-    /// node's other logs are idle.
+    /// node's other logs are idle or on another device.
     #[doc(hidden)]
     pub fn yielding_part_bytes(&self) -> Option<u64> {
         self.priority_syncs.yielding_part_bytes(crate::clock::now())
+    }
+
+    /// Returns whether another log of the node has written recently.
+    #[doc(hidden)]
+    pub fn are_other_logs_active(&self) -> bool {
+        self.priority_syncs.is_active(crate::clock::now())
     }
 
     /// Returns the command at `index` and its log time. Returns `None` if the entry is compacted,

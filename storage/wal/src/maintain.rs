@@ -2,8 +2,8 @@
 //! its file can be recycled, and the next segment is prepared in advance.
 //!
 //! The used segments stay within twice the live bytes plus two segments, or plus four with the next
-//! segment and the reserve. Rewriting cannot wait until that bound is reached, because rewriting
-//! fully live segments frees nothing.
+//! segment and the reserve. A [busy](Wal::set_busy) log keeps further free files. Rewriting cannot
+//! wait until that bound is reached, because rewriting fully live segments frees nothing.
 //!
 //! [`Wal::excess_bytes`] therefore looks ahead. It checks whether the bound would hold if rewriting
 //! kept pace with writing from now on. While it would, nothing is rewritten, so data that becomes

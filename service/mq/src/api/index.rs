@@ -36,11 +36,8 @@ impl MessageLog {
             move || lookup(&store, access)
         };
 
-        let share = self
-            .0
-            .log
-            .yielding_part_bytes()
-            .map(|_| readers.share.clone());
+        let must_yield = self.0.log.are_other_logs_active();
+        let share = must_yield.then(|| readers.share.clone());
         let lookup_locally = lookup_with(Access::Local);
         let local_read = readers.disk.run(move || match share {
             Some(share) => share.run(lookup_locally),

@@ -32,7 +32,7 @@ pub(super) enum Pace {
     Fast,
 }
 
-/// Returns the bytes after which a writer must sync, or `None` while the other logs are idle.
+/// Returns the bytes after which a writer must sync, or `None` if it need not yield.
 pub(super) type YieldingPart = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
 pub(super) struct PacedFileWriter {
