@@ -11,10 +11,10 @@
 //! use diwan::raft::protocol::{Configuration, PeerId};
 //! use diwan::raft::{GroupOptions, NodeOptions};
 //!
-//! /// Appends each command to a text, and responds with that text.
-//! struct Text(Vec<u8>);
+//! /// Appends each command to a buffer, and responds with its content.
+//! struct Buffer(Vec<u8>);
 //!
-//! impl StateMachine for Text {
+//! impl StateMachine for Buffer {
 //!     fn apply(&mut self, command: Command<'_>) -> Bytes {
 //!         self.0.extend_from_slice(command.data);
 //!         self.0.clone().into()
@@ -36,11 +36,11 @@
 //! # let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
 //! let id: PeerId = address.parse()?;
 //! let members = Configuration::of(vec![id.clone()]);
-//! let group = GroupOptions::new("text", members, || Box::new(Text(Vec::new())));
+//! let group = GroupOptions::new("buffer", members, || Box::new(Buffer(Vec::new())));
 //! let node = diwan::raft::start(NodeOptions::new(id, data), vec![group])?;
 //!
 //! # tokio::runtime::Runtime::new()?.block_on(async {
-//! let committed = node.propose("text", "hello".into()).await?;
+//! let committed = node.propose("buffer", "hello".into()).await?;
 //! assert_eq!(committed.answer, "hello");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! # })?;

@@ -50,7 +50,8 @@ impl Scheduler {
         self.head.version >= 4
     }
 
-    /// An import recognises a job by its ID in XXL-JOB, and keeps what was set in Diwan.
+    /// An import recognises a job by its ID in XXL-JOB, and keeps what was set in Diwan. A
+    /// generated name avoids those that links use.
     pub(super) fn tracks_imported_identities(&self) -> bool {
         self.head.version >= 4
     }

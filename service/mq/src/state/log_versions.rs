@@ -26,7 +26,7 @@ impl Broker {
     }
 
     /// Messages that no group reads stay for their retention time, which starts when they enter
-    /// their queue.
+    /// their queue. Retention also counts each lost message only once.
     pub(super) fn keeps_unread_messages(&self) -> bool {
         self.head.clock.version >= 3
     }
@@ -106,7 +106,8 @@ impl Broker {
         self.head.clock.version >= 4
     }
 
-    /// A delivery attempt or a transaction check counts only if it was sent.
+    /// A delivery attempt or a transaction check counts only if it was sent. A pop can therefore
+    /// release or skip a message that it cannot read.
     pub(crate) fn counts_only_sent_attempts(&self) -> bool {
         self.head.clock.version >= 5
     }
