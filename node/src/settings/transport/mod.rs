@@ -22,13 +22,13 @@ use toml::{Table, Value};
 
 pub(crate) use defaults::add_defaults;
 
+use super::dotted_keys::get_value;
 use super::{ClientSecurity, settings_tables};
 pub(crate) use catalog::all_ports;
 use certificate::Certificate;
 use diwan_service_role::TlsSupport;
 use diwan_service_role::settings::ConfigError;
 use exposure::assess_port;
-use port::setting_value;
 pub(crate) use port::{Port, is_set};
 
 /// The addresses that the command line can override.
@@ -148,7 +148,7 @@ fn planned_address(
                 .1
                 .defaults)();
             let default = defaults.get(key.split_once('.')?.1);
-            let value = setting_value(file, key).or(default);
+            let value = get_value(file, key).or(default);
             value.and_then(Value::as_str)?.parse().ok()
         }
         _ => None,

@@ -10,6 +10,7 @@ use super::catalog::own_allow_key;
 use super::certificate::Certificate;
 use super::proxies::trusted_proxies;
 use crate::settings::ClientSecurity;
+use crate::settings::dotted_keys::get_value;
 use diwan_service_role::settings::ConfigError;
 use diwan_service_role::{PortKind, TlsSupport};
 use diwan_wire_admin::security::Tls;
@@ -55,7 +56,7 @@ impl Port {
         // The node port and the console have their own TLS settings, so they may use TLS even if
         // this policy does not.
         let has_node_tls = kind.key == "node" && is_set(file, "tls.certificate");
-        let node_tls_mode = setting_value(file, "tls.mode").and_then(Value::as_str);
+        let node_tls_mode = get_value(file, "tls.mode").and_then(Value::as_str);
         let accepts_plaintext = node_tls_mode.is_some_and(|mode| mode != "required");
         let tls = match encryption {
             Encryption::Off if has_node_tls && accepts_plaintext => Tls::Optional,
@@ -82,7 +83,7 @@ impl Port {
         if requires_client_certificate && tls == Tls::Required {
             authentication.push("security.client_ca");
         }
-        let node_requires = setting_value(file, "tls.require_client_certificate");
+        let node_requires = get_value(file, "tls.require_client_certificate");
         if has_node_tls
             && !accepts_plaintext
             && node_requires.and_then(Value::as_bool) != Some(false)
@@ -134,7 +135,7 @@ fn allow_list(kind: &PortKind, file: &Table) -> Result<(String, AllowList), Conf
             .into_iter()
             .chain(own_allow_key(kind))
         {
-            let entries = setting_value(file, &key)
+            let entries = get_value(file, &key)
                 .and_then(Value::as_array)
                 .into_iter()
                 .flatten()
@@ -149,14 +150,8 @@ fn allow_list(kind: &PortKind, file: &Table) -> Result<(String, AllowList), Conf
     Ok(effective)
 }
 
-/// Returns the value of `table.key` in the file.
-pub(crate) fn setting_value<'a>(file: &'a Table, key: &str) -> Option<&'a Value> {
-    let (table, key) = key.split_once('.')?;
-    file.get(table)?.get(key)
-}
-
 /// Returns true if the file gives `key` a value other than `false` or the empty string.
 pub(crate) fn is_set(file: &Table, key: &str) -> bool {
-    setting_value(file, key)
+    get_value(file, key)
         .is_some_and(|value| value.as_bool() != Some(false) && value.as_str() != Some(""))
 }
