@@ -219,23 +219,31 @@ fn a_log_that_deletes_free_segments_keeps_only_two_of_them() {
 
 #[test]
 fn a_busy_log_reuses_its_free_segments_and_deletes_them_afterwards() {
+    // The queue keeps one to two segments of entries, and one to five under a flood.
+    check_busy_log(1);
+    check_busy_log(4);
+}
+
+fn check_busy_log(segments_per_compaction: u64) {
     let disk = SimDisk::new(1);
     let (mut wal, _) = Wal::open(disk.clone(), LARGE_SEGMENTS).unwrap();
     wal.delete_free_segments();
     wal.set_busy(true);
 
-    // Like the queue under a flood, the log's entries grow to five segments and shrink to one.
     let segment_bytes = u64::from(LARGE_SEGMENTS.segment_bytes);
     let entries_per_segment = segment_bytes / DENSE_BYTES as u64;
     let mut batch = Batch::new();
     for index in 1..=40 * entries_per_segment {
         batch.append(GroupId(0), index, &[entry_of_size(index, DENSE_BYTES)]);
-        if index % (4 * entries_per_segment) == 0 {
+        if index % (segments_per_compaction * entries_per_segment) == 0
+            && index > entries_per_segment
+        {
             batch.compact(GroupId(0), index - entries_per_segment, 1);
         }
         wal.write(&mut batch).unwrap();
         finish_maintenance(&mut wal);
     }
+    assert!(wal.stats().files_made < 10, "{:?}", wal.stats());
     assert_eq!(wal.stats().files_removed, 0, "{:?}", wal.stats());
 
     wal.set_busy(false);
