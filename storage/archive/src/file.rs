@@ -9,13 +9,22 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use diwan_core_directories::{create_durably, is_data_temporary, sync_parent};
-use redb::{Database, Error};
+use redb::{Builder, Database, Error};
 
 use crate::Options;
 use crate::unsynced::create_unsynced;
 
 /// The error number of an unreadable sector.
 const EIO: i32 = 5;
+/// Size of a database's page cache. With redb's default of 1 GiB, the whole archive would stay in
+/// memory, although it is rarely read and the operating system caches it too.
+const CACHE_BYTES: usize = 4 << 20;
+
+fn database_builder() -> Builder {
+    let mut builder = Builder::new();
+    builder.set_cache_size(CACHE_BYTES);
+    builder
+}
 
 /// Returns the path of the damaged file. It exists for as long as records are missing, and it is
 /// empty if the archive's file was lost.
@@ -60,9 +69,9 @@ pub(crate) fn open_or_replace_database(options: &Options) -> Result<Database, Er
 
     let open_verified = || -> Result<Database, Error> {
         let mut database = if is_data_temporary() {
-            create_unsynced(path)?
+            create_unsynced(&database_builder(), path)?
         } else {
-            Database::create(path)?
+            database_builder().create(path)?
         };
         if is_stored {
             database.check_integrity()?;
@@ -72,7 +81,7 @@ pub(crate) fn open_or_replace_database(options: &Options) -> Result<Database, Er
     let database = match catch_panic(open_verified).flatten() {
         Err(error) if is_corruption(&error) => {
             set_aside(options, &error)?;
-            Database::create(path)?
+            database_builder().create(path)?
         }
         opened => opened?,
     };

@@ -9,15 +9,15 @@ use redb::{BackendError, Builder, Database, DatabaseError, StorageBackend};
 #[derive(Debug)]
 struct UnsyncedFile(File);
 
-/// Like [`Database::create`], but the database never syncs its file.
-pub(crate) fn create_unsynced(path: &Path) -> Result<Database, DatabaseError> {
+/// Like [`Builder::create`], but the database never syncs its file.
+pub(crate) fn create_unsynced(builder: &Builder, path: &Path) -> Result<Database, DatabaseError> {
     let file = File::options()
         .read(true)
         .write(true)
         .create(true)
         .truncate(false)
         .open(path)?;
-    Builder::new().create_with_backend(UnsyncedFile(file))
+    builder.create_with_backend(UnsyncedFile(file))
 }
 
 impl StorageBackend for UnsyncedFile {

@@ -285,3 +285,32 @@ proptest! {
         prop_assert_eq!(all("once", None), all("again", Some(from.min(count))));
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn most_records_of_a_large_archive_do_not_stay_in_memory() {
+    const VALUE_BYTES: usize = 16 << 10;
+
+    let bytes_read_by_this_thread = || -> u64 {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        let mut lines = counters.lines();
+        let count = lines.find_map(|line| line.strip_prefix("rchar: "));
+        count.unwrap().parse().unwrap()
+    };
+
+    let directory = tempfile::tempdir().unwrap();
+    let archive = open_archive(&directory.path().join("a.redb"), LONG);
+    for index in 0..LONG.entries_max {
+        archive.add(Entry {
+            value: Box::new(|| vec![7; VALUE_BYTES]),
+            ..test_entry(index, 0, &index.to_string(), 100)
+        });
+    }
+    archive.settle();
+    assert_eq!(listed_ids(&archive).len(), 1_000);
+
+    let before = bytes_read_by_this_thread();
+    assert_eq!(listed_ids(&archive).len(), 1_000);
+    let read_bytes = bytes_read_by_this_thread() - before;
+    assert!(read_bytes > 10 << 20, "{read_bytes} bytes");
+}
