@@ -48,7 +48,8 @@ pub struct Config {
     /// Maximum size of one command. The write-ahead log must accept an entry of this size in one
     /// write.
     pub entry_bytes_max: usize,
-    /// Maximum total size of cached entries that are already durable and applied.
+    /// Maximum total size of cached entries that are already durable and applied. Entries that no
+    /// follower lacks take at most 256 KiB of it.
     pub cache_bytes_max: usize,
     /// Maximum total size of the committed entries returned in one `Ready`.
     pub apply_bytes_max: usize,

@@ -23,6 +23,11 @@ use crate::status::Counters;
 use crate::time::{Random, Time};
 use crate::{bug, invariant};
 
+/// Size of the newest entries that stay cached although no follower is known to need them. A new
+/// leader sends them to followers that are slightly behind. More would cost memory, and also time:
+/// the allocator would reuse memory that has left the processor's cache.
+const RECENT_CACHE_BYTES: usize = 256 << 10;
+
 /// Raft role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -461,10 +466,7 @@ impl Raft {
         let fetch = self.out.fetch.take_if(|_| is_durable);
 
         let apply = self.take_committed_entries();
-        self.log.evict(
-            self.disk.stable.min(self.apply.applied),
-            self.config.cache_bytes_max,
-        );
+        self.evict_old_entries();
 
         Ready {
             write,
@@ -591,6 +593,16 @@ impl Raft {
         self.leader
             .as_ref()
             .map_or(0, |leader| leader.uncommitted_bytes())
+    }
+
+    /// Evicts durable, applied entries. Only those that a follower still lacks may fill the cache.
+    fn evict_old_entries(&mut self) {
+        let evictable = self.disk.stable.min(self.apply.applied);
+        let followers = self.leader.iter().flat_map(|leader| &leader.peers);
+        let replicated = followers.fold(evictable, |index, peer| index.min(peer.matched));
+
+        self.log.evict(replicated, RECENT_CACHE_BYTES);
+        self.log.evict(evictable, self.config.cache_bytes_max);
     }
 
     /// Evicts durable, applied entries until the cache uses at most `bytes_max` bytes. They are

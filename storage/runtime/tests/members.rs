@@ -292,6 +292,47 @@ async fn cache_limit_holds_across_groups_and_late_member_catches_up() {
 }
 
 #[tokio::test]
+async fn only_entries_that_a_follower_lacks_fill_the_cache() {
+    const RECENT_BYTES_MAX: usize = 512 << 10;
+
+    let root = tempfile::tempdir().unwrap();
+    let peers = [free_peer(), free_peer(), free_peer()];
+    let start_member = |id: &PeerId| {
+        let group = GroupOptions {
+            name: "one".to_owned(),
+            ..group_options(&[&peers[0], &peers[1], &peers[2]])
+        };
+        let options = NodeOptions::new(id.clone(), root.path().join(id.port().to_string()));
+        start(options, vec![group]).unwrap()
+    };
+
+    let first = start_member(&peers[0]);
+    let second = start_member(&peers[1]);
+    let leader = wait_for_leader(&[&first, &second], "one").await;
+    for number in 0..32 {
+        let data = Bytes::from(vec![number; 64 << 10]);
+        propose_on(leader, "one", data).await.unwrap();
+    }
+    assert!(node_metrics(leader).await.held.cache_bytes >= 2 << 20);
+
+    let third = start_member(&peers[2]);
+    eventually_async("the late member to catch up", async || {
+        group_status(&third, "one").await.applied > 32
+    })
+    .await;
+
+    for node in [&first, &second, &third] {
+        eventually_async("the cache to shrink", async || {
+            node_metrics(node).await.held.cache_bytes <= RECENT_BYTES_MAX
+        })
+        .await;
+    }
+    for node in [first, second, third] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn pending_proposals_are_limited_across_all_groups() {
     let root = tempfile::tempdir().unwrap();
     let own_id = free_peer();
