@@ -21,6 +21,16 @@ pub struct Batch<S: Service, W> {
     bytes: usize,
 }
 
+impl<S: Service, W> Batch<S, W> {
+    pub(crate) fn single(commands: Vec<S::Command>, waiter: W) -> Self {
+        Self {
+            waiters: vec![(waiter, commands.len())],
+            bytes: commands.iter().map(S::bytes).sum(),
+            commands,
+        }
+    }
+}
+
 impl<S: Service, W> Default for Batcher<S, W> {
     fn default() -> Self {
         Self {

@@ -99,6 +99,18 @@ impl<S: Service> Host<S> {
         &self.state
     }
 
+    /// Returns a host whose submissions each become an entry of their own, on the caller's thread.
+    /// For a caller with its own [`Batcher`](crate::Batcher), that saves two changes of thread.
+    ///
+    /// A submission whose future is dropped may or may not be applied.
+    #[must_use]
+    pub fn without_batching(&self) -> Self {
+        Self {
+            submitter: self.submitter.without_batching(),
+            ..self.clone()
+        }
+    }
+
     /// Applies a command at most once. It waits up to 2 s for a leader and retries nothing else.
     /// # Errors
     /// The command was not applied, or its outcome is unknown.

@@ -69,11 +69,18 @@ struct Waiter<S: Service> {
 }
 
 /// A handle to the task that batches a service's commands.
-pub(crate) struct Submitter<S: Service>(mpsc::UnboundedSender<(Vec<S::Command>, Waiter<S>)>);
+pub(crate) struct Submitter<S: Service> {
+    proposer: Arc<dyn Proposer>,
+    /// The queue of the batching task. Without it, each submission is an entry of its own.
+    batching: Option<mpsc::UnboundedSender<(Vec<S::Command>, Waiter<S>)>>,
+}
 
 impl<S: Service> Clone for Submitter<S> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self {
+            proposer: self.proposer.clone(),
+            batching: self.batching.clone(),
+        }
     }
 }
 
@@ -81,6 +88,11 @@ impl<S: Service> Submitter<S> {
     /// Spawns the batching task, which ends when the last handle is dropped.
     pub(crate) fn start(proposer: Arc<dyn Proposer>) -> Self {
         let (sender, mut requests) = mpsc::unbounded_channel();
+        let submitter = Self {
+            proposer: proposer.clone(),
+            batching: Some(sender),
+        };
+
         tokio::spawn(async move {
             let mut received = Vec::new();
             let mut batcher = Batcher::<S, _>::default();
@@ -89,15 +101,20 @@ impl<S: Service> Submitter<S> {
                     batcher.push(commands, waiter);
                 }
                 // Entries are pipelined: none waits for the outcome of the previous one.
-                while let Some(mut batch) = batcher.pop() {
-                    let on_accepted = take_accept_callback(&mut batch);
-                    let proposal = proposer.propose(S::encode(&batch.commands), on_accepted);
-                    tokio::spawn(distribute_outcome(batch, proposal));
+                while let Some(batch) = batcher.pop() {
+                    tokio::spawn(propose_batch(&*proposer, batch));
                 }
             }
         });
 
-        Self(sender)
+        submitter
+    }
+
+    pub(crate) fn without_batching(&self) -> Self {
+        Self {
+            proposer: self.proposer.clone(),
+            batching: None,
+        }
     }
 
     /// Applies `commands` in one entry, and returns the last attempt's error if that fails.
@@ -119,7 +136,10 @@ impl<S: Service> Submitter<S> {
                 outcome: sender,
                 accepted: accepted.take(),
             };
-            self.0.send((commands, waiter)).map_err(|_| stopped())?;
+            match &self.batching {
+                Some(queue) => queue.send((commands, waiter)).map_err(|_| stopped())?,
+                None => propose_batch(&*self.proposer, Batch::single(commands, waiter)).await,
+            }
 
             // A failed attempt returns the commands for the next one.
             let error;
@@ -165,6 +185,16 @@ pub async fn submit_entry(proposer: &dyn Proposer, entry: Bytes) -> Result<Bytes
             outcome => return Ok(outcome?),
         }
     }
+}
+
+/// Proposes a batch as one entry. The future passes the outcome to its waiters.
+fn propose_batch<S: Service>(
+    proposer: &dyn Proposer,
+    mut batch: Batch<S, Waiter<S>>,
+) -> impl Future<Output = ()> + use<S> {
+    let on_accepted = take_accept_callback(&mut batch);
+    let proposal = proposer.propose(S::encode(&batch.commands), on_accepted);
+    distribute_outcome(batch, proposal)
 }
 
 fn take_accept_callback<S: Service>(batch: &mut Batch<S, Waiter<S>>) -> Option<OnAccepted> {

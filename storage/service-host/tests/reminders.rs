@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
+use std::iter::repeat;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -370,6 +371,15 @@ async fn merged_batches_respect_the_size_limit() {
     for entry in [1_000, 1_001, 1] {
         assert_eq!(receiver.recv().await, Some(entry));
     }
+
+    let host = host.without_batching();
+    let submit_commands = |count| host.submit_all(vec![Command::Heard("tea".to_owned()); count]);
+    let (first, second) = tokio::join!(submit_commands(2), submit_commands(3));
+    assert_eq!((first, second), (Ok(vec![true; 2]), Ok(vec![true; 3])));
+
+    for entry in [2, 3] {
+        assert_eq!(receiver.recv().await, Some(entry));
+    }
 }
 
 #[tokio::test]
@@ -426,7 +436,12 @@ async fn submissions_retry_only_safe_failures_until_their_deadline() {
             |()| {},
         );
 
-        for (kind, expected_ms) in expected_ms.into_iter().enumerate() {
+        let hosts = [host.without_batching(), host];
+        let kinds = expected_ms.into_iter().enumerate();
+        for (host, (kind, expected_ms)) in hosts
+            .iter()
+            .flat_map(|host| repeat(host).zip(kinds.clone()))
+        {
             let started = tokio::time::Instant::now();
             let command = Command::Heard("tea".into());
             let result = match kind {

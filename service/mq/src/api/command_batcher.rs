@@ -1,12 +1,11 @@
 //! Combines the messages that a worker thread receives in one turn of its event loop.
 //!
-//! The host batches across threads as well. Batching here first means that the responses wake the
-//! worker once per batch, and that each client gets them in one write.
+//! The responses then wake the worker once per batch, and each client gets them in one write.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use diwan_storage_service_host::{Batch, Batcher, SubmitError};
+use diwan_storage_service_host::{Batch, Batcher, Host, SubmitError};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
@@ -22,7 +21,7 @@ struct Waiter {
 
 /// The pending commands of all connections of one worker thread.
 pub(super) struct CommandBatcher {
-    messages: MessageLog,
+    host: Host<Broker>,
     batcher: RefCell<Batcher<Broker, Waiter>>,
 }
 
@@ -51,9 +50,9 @@ impl MessageSubmitter for Rc<CommandBatcher> {
 }
 
 impl CommandBatcher {
-    pub(super) fn new(messages: MessageLog) -> Self {
+    pub(super) fn new(messages: &MessageLog) -> Self {
         Self {
-            messages,
+            host: messages.0.host.without_batching(),
             batcher: RefCell::default(),
         }
     }
@@ -65,8 +64,8 @@ impl CommandBatcher {
     }
 
     async fn submit_batch(self: Rc<Self>, batch: Batch<Broker, Waiter>) {
-        let host = &self.messages.0.host;
-        let mut responses = host
+        let mut responses = self
+            .host
             .submit_all_once(batch.commands, SUBMIT_TIMEOUT)
             .await
             .map(Vec::into_iter);

@@ -59,7 +59,7 @@ impl Protocol for RemotingProtocol {
 
     fn worker(&self) -> Box<dyn ProtocolWorker> {
         let messages = self.0.clone();
-        let batcher = Rc::new(CommandBatcher::new(messages.clone()));
+        let batcher = Rc::new(CommandBatcher::new(&messages));
         Box::new(RemotingWorker { messages, batcher })
     }
 }
