@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 #[derive(Clone)]
 pub struct SharedMap(Arc<Mutex<Map>>);
 
-type Map = Table<Bytes, Bytes>;
+type Map = Table<Arc<[u8]>, Arc<[u8]>>;
 
 impl Default for SharedMap {
     fn default() -> Self {
@@ -91,24 +91,22 @@ const DONE: Bytes = Bytes::from_static(&[0]);
 const MALFORMED: Bytes = Bytes::from_static(b"\x03not a command");
 
 /// Parses a command with the layout `u8 operation, u32 key length, key, value`.
-pub fn parse_command(command: &Bytes) -> Option<(u8, Bytes, Bytes)> {
-    let (head, _) = command.split_first_chunk::<5>()?;
-    let key_end = usize::try_from(u32::from_be_bytes([head[1], head[2], head[3], head[4]]))
-        .ok()?
-        .checked_add(5)?;
-    (key_end <= command.len())
-        .then(|| (head[0], command.slice(5..key_end), command.slice(key_end..)))
+pub fn parse_command(command: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+    let (&operation, rest) = command.split_first()?;
+    let (key_length, rest) = rest.split_first_chunk()?;
+    let (key, value) = rest.split_at_checked(u32::from_be_bytes(*key_length) as usize)?;
+    Some((operation, key, value))
 }
 
 impl StateMachine for KvStateMachine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
         match parse_command(command.data) {
             Some((1, key, value)) => {
-                // Copy the key and the value, because a slice would keep the whole receive buffer
-                // alive.
-                let key = Bytes::copy_from_slice(&key);
-                let value = Bytes::copy_from_slice(&value);
-                self.shared.map().insert(key, value);
+                let mut map = self.shared.map();
+                match map.get_mut(key) {
+                    Some(stored) => *stored = value.into(),
+                    None => drop(map.insert(key.into(), value.into())),
+                }
                 DONE
             }
             _ => MALFORMED,
@@ -170,7 +168,7 @@ impl StateMachine for TwoFileStateMachine {
         Box::new(move |out: &mut dyn Write| {
             for (name, remainder) in [("even", 0), ("odd", 1)] {
                 let mut file = Vec::new();
-                let last = |key: &Bytes| key.last().copied().unwrap_or_default();
+                let last = |key: &[u8]| key.last().copied().unwrap_or_default();
                 for (key, value) in frozen.iter().filter(|(key, _)| last(key) % 2 == remainder) {
                     write_entry(&mut file, key, value)?;
                 }
@@ -194,7 +192,7 @@ impl StateMachine for TwoFileStateMachine {
     }
 }
 
-fn write_entry(out: &mut dyn Write, key: &Bytes, value: &Bytes) -> io::Result<()> {
+fn write_entry(out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()> {
     for part in [key, value] {
         out.write_all(&(part.len() as u32).to_be_bytes())?;
         out.write_all(part)?;
@@ -210,7 +208,7 @@ fn read_entries(input: &mut dyn Read, map: &mut Map) -> io::Result<()> {
     Ok(())
 }
 
-fn read_part(input: &mut dyn Read) -> io::Result<Option<Bytes>> {
+fn read_part(input: &mut dyn Read) -> io::Result<Option<Arc<[u8]>>> {
     let mut length = [0; 4];
     let mut filled = 0;
     while filled < 4 {

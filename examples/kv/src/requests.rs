@@ -40,7 +40,7 @@ pub fn request_handler(shards: Vec<(String, SharedMap)>) -> AppHandler {
 
         let command = Bytes::copy_from_slice(incoming.frame.content);
         let shard = match machine::parse_command(&command) {
-            Some((_, key, _)) if shards.len() > 1 => shard_of(&key, shards.len()),
+            Some((_, key, _)) if shards.len() > 1 => shard_of(key, shards.len()),
             _ => 0,
         };
         let (group, shared) = &shards[shard];
@@ -81,9 +81,10 @@ pub fn execute_command(
         }),
         Some((2, key, _)) => {
             let shared = shared.clone();
+            let key = command.slice_ref(key);
             node.read(group, move |result| {
                 done(match result {
-                    Ok(()) => match shared.map().get(&key) {
+                    Ok(()) => match shared.map().get(&*key) {
                         Some(value) => encode_response(0, value),
                         None => encode_response(2, b""),
                     },
