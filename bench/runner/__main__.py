@@ -19,7 +19,7 @@ from . import INTEROP, TARGET, machine
 from .benchmark import Run
 from .build import SHIPPED_PROFILE, Source, build, find_build_override, find_missing_programs
 from .children import Interrupted, raise_on_stop_signals, run_command, run_isolated
-from .publish import PUBLISHED_ROUNDS_MIN, PUBLISHED_SECONDS_MIN, check_report, headline_ratio, publish, write_report
+from .publish import PUBLISHED_ROUNDS_MIN, PUBLISHED_SECONDS_MIN, check_report, publish, write_report
 from .report import format_results
 from .results import Conditions, ReportError, Results
 from .scratch import DATA_PREFIX, SCRATCH, lock_scratch
@@ -35,6 +35,13 @@ def parse_peer(text: str) -> tuple[str, Path]:
     return name, Path(path).resolve()
 
 
+def parse_build(text: str) -> tuple[str, Path]:
+    name, _, path = text.partition("=")
+    if not path or not Path(path).is_dir():
+        raise argparse.ArgumentTypeError("expected NAME=DIRECTORY")
+    return name, Path(path).resolve()
+
+
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="bench/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("systems", nargs="*", metavar="SYSTEM", help=f"any of {', '.join(BENCHMARKS)}; all by default. Also {', '.join(EXCERPTS)}")
@@ -43,6 +50,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--quick", action="store_true", help="only check that the benchmarks work: one short round with little data")
     parser.add_argument("--programs", type=Path, metavar="DIRECTORY", help="use these binaries, such as target/debug, instead of building them")
     parser.add_argument("--peer", type=parse_peer, action="append", default=[], metavar="NAME=PATH", help="the program of a peer without a package")
+    parser.add_argument("--build", type=parse_build, action="append", default=[], metavar="NAME=DIRECTORY", help="another build for `builds`")
     parser.add_argument("--check", action="store_true", help="only verify that the published page matches bench/results")
     parser.add_argument("--report", action="store_true", help="only generate the published page from bench/results")
     parser.add_argument("--list", action="store_true", help="only print the systems")
@@ -96,8 +104,9 @@ def measure(system: str, arguments: argparse.Namespace) -> None:
             software=machine.describe_software(),
             rounds=RUNNABLE[system].limit_rounds(arguments.rounds),
             seconds=arguments.seconds,
+            method=" ".join(RUNNABLE[system].method.split()),
         )
-        run = Run(programs, Path(work), Results(conditions), arguments.quick, dict(arguments.peer))
+        run = Run(programs, Path(work), Results(conditions), arguments.quick, dict(arguments.peer), dict(arguments.build))
 
         before = machine.cpu_times()
         with run.scope():
@@ -132,11 +141,7 @@ def run_system(system: str, arguments: argparse.Namespace, source: Source) -> bo
     if not run_isolated([sys.executable, "-u", "-m", "runner", "--measure", system, "--built-commit", source.commit or "unknown", *sys.argv[1:]]):
         return False
 
-    benchmark = RUNNABLE[system]
-    results = Results.read(SCRATCH / f"{system}.json")
-    print(f"\n{format_results(system, benchmark.method, results)}\n")
-    if benchmark.headline:
-        print(f"{benchmark.headline.label}: {headline_ratio(benchmark.headline, results):.2f} times Diwan's CPU time\n")
+    print(f"\n{format_results(system, Results.read(SCRATCH / f'{system}.json'))}\n")
 
     # The benchmark reads scripts and configurations from the working tree while it runs.
     if obstacle := obstacle or source.find_obstacle_to_publishing():

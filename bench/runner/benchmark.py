@@ -35,7 +35,9 @@ class Headline(NamedTuple):
 
     label: str
     row: str
-    peer: str
+    peers: Sequence[str]
+    # The product that does no work, if the table has one.
+    limit: str | None = None
 
 
 @dataclass(frozen=True)
@@ -82,6 +84,8 @@ class Run:
     is_quick: bool
     # The programs of the peers that have no package.
     peers: Mapping[str, Path]
+    # The directories of other builds of Diwan, by name.
+    builds: Mapping[str, Path] = field(default_factory=dict)
     resources: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
 
     @property

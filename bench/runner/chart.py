@@ -1,42 +1,57 @@
-"""Draws Diwan's advantage over its peers as bars on a logarithmic axis."""
+"""Draws Diwan's CPU time per operation beside that of its peers, and beside the limit."""
 
-import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from html import escape
+from typing import NamedTuple
 
 from .report import format_number
+from .results import DIWAN
 
-TITLE = "CPU time of the peer as a multiple of Diwan's"
-WIDTH = 760
-AXIS_LEFT = 340
-AXIS_RIGHT = 690
-ROW_HEIGHT = 26
-BAR_HEIGHT = 16
-MARGIN = 44
+TITLE = "CPU time per operation, in µs. Shorter is better, and each group has its own scale"
+LIMIT = "A server that does nothing"
+OWN_COLOUR, PEER_COLOUR, LIMIT_COLOUR = "#2b6cb0", "#c05621", "#a0aec0"
+WIDTH = 820
+BAR_LEFT = 200
+BAR_WIDTH_MAX = 340
+BAR_HEIGHT = 13
+ROW_HEIGHT = 16
+GROUP_GAP = 12
+MARGIN = 40
 
 
-def draw_chart(ratios: Mapping[str, float]) -> str:
-    """Returns an SVG image. A bar starts at 1, and points to the left where Diwan loses."""
-    lowest = math.floor(math.log10(min(1, *ratios.values())))
-    highest = math.ceil(math.log10(max(10, *ratios.values())))
-    bottom = MARGIN + ROW_HEIGHT * len(ratios)
+class Comparison(NamedTuple):
+    label: str
+    own: float
+    peers: Mapping[str, float]
+    limit: float | None
 
-    def position(ratio: float) -> int:
-        return round(AXIS_LEFT + (AXIS_RIGHT - AXIS_LEFT) * (math.log10(ratio) - lowest) / (highest - lowest))
 
+def draw_group(comparison: Comparison, top: int) -> list[str]:
+    """Returns one row for each bar. The bars start at zero."""
+    bars = [(DIWAN, comparison.own, OWN_COLOUR)]
+    bars += [(peer.replace("`", ""), cost, PEER_COLOUR) for peer, cost in comparison.peers.items()]
+    if comparison.limit is not None:
+        bars.append((LIMIT, comparison.limit, LIMIT_COLOUR))
+    cost_max = max(cost for _, cost, _ in bars)
+
+    rows = []
+    for number, (name, cost, colour) in enumerate(bars):
+        y = top + ROW_HEIGHT * number
+        width = round(BAR_WIDTH_MAX * cost / cost_max)
+        factor = "" if name == DIWAN else f" ({format_number(cost / comparison.own)}×)"
+        bar = f'<rect x="{BAR_LEFT}" y="{y}" width="{width}" height="{BAR_HEIGHT}" fill="{colour}"/>'
+        rows.append(f'{bar}<text x="{BAR_LEFT + width + 6}" y="{y + 11}">{escape(name)}: {format_number(cost)}{factor}</text>')
+    return rows
+
+
+def draw_chart(comparisons: Sequence[Comparison]) -> str:
+    """Returns an SVG image."""
     shapes = ['<rect width="100%" height="100%" fill="white"/>', f'<text x="10" y="22" font-weight="bold">{TITLE}</text>']
-    for exponent in range(lowest, highest + 1):
-        tick = 10.0**exponent
-        shapes.append(f'<path d="M{position(tick)} {MARGIN - 6}V{bottom}" stroke="#ccc"/>')
-        shapes.append(f'<text x="{position(tick)}" y="{bottom + 18}" text-anchor="middle">{tick:g}×</text>')
+    top = MARGIN
+    for comparison in comparisons:
+        rows = draw_group(comparison, top)
+        shapes += [f'<text x="{BAR_LEFT - 10}" y="{top + 11}" text-anchor="end">{escape(comparison.label)}</text>', *rows]
+        top += ROW_HEIGHT * len(rows) + GROUP_GAP
 
-    for number, (label, ratio) in enumerate(sorted(ratios.items(), key=lambda item: -item[1])):
-        top = MARGIN + ROW_HEIGHT * number
-        left, right = sorted([position(1), position(ratio)])
-        colour = "#2b6cb0" if ratio >= 1 else "#c05621"
-        shapes.append(f'<text x="{AXIS_LEFT - 10}" y="{top + 13}" text-anchor="end">{escape(label)}</text>')
-        shapes.append(f'<rect x="{left}" y="{top}" width="{right - left}" height="{BAR_HEIGHT}" fill="{colour}"/>')
-        shapes.append(f'<text x="{right + 6}" y="{top + 13}">{format_number(ratio)}×</text>')
-
-    header = f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{bottom + 28}" font-family="sans-serif" font-size="13">'
+    header = f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{top}" font-family="sans-serif" font-size="12">'
     return "\n".join([header, *shapes, "</svg>\n"])

@@ -14,8 +14,8 @@ def build_with_maven(directory: Path) -> None:
     run_command(["mvn", "-q", "-B", "-f", directory / "pom.xml", "package"])
 
 
-def install_crate(name: str, version: str) -> None:
-    run_command(["cargo", "install", "--quiet", "--locked", "--root", PEERS, "--version", version, name])
+def install_crate(name: str, version: str, *options: str) -> None:
+    run_command(["cargo", "install", "--quiet", "--locked", "--root", PEERS, "--version", version, *options, name])
 
 
 def install_go_programs(name: str, packages: Mapping[str, str]) -> None:

@@ -1,15 +1,16 @@
 """Generates the page of results and its chart from the files in bench/results."""
 
 import json
+import statistics
 from collections.abc import Mapping
 from pathlib import Path
 
 from . import BENCH, ROOT
 from .benchmark import Benchmark, Headline
 from .build import SHIPPED_PROFILE
-from .chart import TITLE, draw_chart
-from .report import advantage, format_results, replace_block
-from .results import ReportError, Results
+from .chart import TITLE, Comparison, draw_chart
+from .report import format_results, replace_block
+from .results import DIWAN, ReportError, Results
 
 RESULTS = BENCH / "results"
 PAGE = ROOT / "docs/reference/benchmarks.md"
@@ -18,12 +19,13 @@ PUBLISHED_ROUNDS_MIN = 5
 PUBLISHED_SECONDS_MIN = 5
 
 
-def headline_ratio(headline: Headline, results: Results) -> float:
-    rows = (row for table in results.tables for row in table.rows if row.name == headline.row and headline.peer in row.values)
-    ratio = next((advantage(row, headline.peer) for row in rows), None)
-    if ratio is None:
-        raise ReportError(f"the results lack the comparison {headline}")
-    return ratio
+def compare_headline(headline: Headline, results: Results) -> Comparison:
+    """Returns the medians of the headline's row. A peer or a limit that was added after the run is left out."""
+    for row in (row for table in results.tables for row in table.rows if row.name == headline.row):
+        medians = {product: statistics.median(values) for product, values in row.values.items()}
+        if peers := {peer: medians[peer] for peer in headline.peers if peer in medians}:
+            return Comparison(headline.label, medians[DIWAN], peers, medians.get(headline.limit or ""))
+    raise ReportError(f"the results lack the comparison {headline}")
 
 
 def find_unmet_condition(benchmark: Benchmark, results: Results) -> str | None:
@@ -62,16 +64,16 @@ def read_publishable(path: Path, benchmark: Benchmark) -> Results:
 def generate_files(benchmarks: Mapping[str, Benchmark], directory: Path = RESULTS) -> dict[Path, str]:
     """Returns the content of the page and of the chart. Each benchmark must have results."""
     page = PAGE.read_text()
-    ratios = {}
+    comparisons = []
     for system, benchmark in benchmarks.items():
         results = read_publishable(directory / f"{system}.json", benchmark)
-        page = replace_block(page, system, format_results(system, benchmark.method, results))
+        page = replace_block(page, system, format_results(system, results))
         if benchmark.headline:
-            ratios[benchmark.headline.label] = headline_ratio(benchmark.headline, results)
+            comparisons.append(compare_headline(benchmark.headline, results))
 
-    if not ratios:
+    if not comparisons:
         return {PAGE: page}
-    return {PAGE: replace_block(page, "chart", f"![{TITLE}](../images/{CHART.name})"), CHART: draw_chart(ratios)}
+    return {PAGE: replace_block(page, "chart", f"![{TITLE}](../images/{CHART.name})"), CHART: draw_chart(comparisons)}
 
 
 def write_report(benchmarks: Mapping[str, Benchmark], directory: Path = RESULTS) -> None:

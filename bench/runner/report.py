@@ -56,7 +56,7 @@ def format_table(table: Table) -> str:
     return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
 
 
-def format_results(system: str, method: str, results: Results) -> str:
+def format_results(system: str, results: Results) -> str:
     conditions = results.conditions
     origin = (
         f"`bench/run {system}` measured commit {conditions.commit} with the profile `{conditions.profile}`. "
@@ -69,9 +69,9 @@ def format_results(system: str, method: str, results: Results) -> str:
         origin += f" The cost of {product} was not steady at the end of its warm-up."
 
     def wrap(text: str) -> str:
-        return textwrap.fill(" ".join(text.split()), LINE_COLUMNS, break_long_words=False, break_on_hyphens=False)
+        return textwrap.fill(text, LINE_COLUMNS, break_long_words=False, break_on_hyphens=False)
 
-    return "\n\n".join([wrap(method), *map(format_table, results.tables), wrap(origin)])
+    return "\n\n".join([wrap(conditions.method), *map(format_table, results.tables), wrap(origin)])
 
 
 def replace_block(page: str, name: str, content: str) -> str:

@@ -60,6 +60,8 @@ class Conditions:
     software: str
     rounds: int
     seconds: int
+    # The paragraph that describes the benchmark as it was at that commit.
+    method: str
 
 
 @dataclass

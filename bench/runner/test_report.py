@@ -13,7 +13,7 @@ from systems.soak import has_levelled_off
 
 from .benchmark import CPU, RATE, Run, is_steady
 from .build import Source, find_build_override, find_missing_programs
-from .chart import draw_chart
+from .chart import Comparison, draw_chart
 from .children import STOP_SIGNALS, Interrupted, raise_on_stop_signals, run_command
 from .processes import parse_records
 from .publish import CHART, PAGE, generate_files, publish, read_publishable
@@ -23,7 +23,7 @@ from .scratch import lock_scratch
 
 
 def new_run(rounds):
-    return Run(Path(), Path(), Results(Conditions("abc123", "2027-01-02", "dist", "2 cores", "Linux", rounds, 5)), False, {})
+    return Run(Path(), Path(), Results(Conditions("abc123", "2027-01-02", "dist", "2 cores", "Linux", rounds, 5, "The method.")), False, {})
 
 
 class ReportTest(unittest.TestCase):
@@ -98,9 +98,10 @@ class ReportTest(unittest.TestCase):
         for output in ("", '{"req_per_s": 9, "errors": 1}'):
             self.assertRaises(RuntimeError, parse_records, output)
 
-    def test_a_bar_points_left_where_diwan_loses(self):
-        _, win, loss = ElementTree.fromstring(draw_chart({"<loss>": 0.5, "win": 20})).findall("{*}rect")
-        self.assertEqual(int(loss.get("x")) + int(loss.get("width")), int(win.get("x")))
+    def test_the_bars_of_a_group_are_proportional_to_their_costs(self):
+        chart = draw_chart([Comparison("<Call>", own=2, peers={"<Peer>": 4}, limit=1)])
+        _, own, peer, limit = (bar.get("width") for bar in ElementTree.fromstring(chart).findall("{*}rect"))
+        self.assertEqual((int(own), int(peer)), (2 * int(limit), 4 * int(limit)))
 
     def test_the_page_has_a_block_for_each_system(self):
         for system in BENCHMARKS:
@@ -110,14 +111,16 @@ class ReportTest(unittest.TestCase):
         headline = BENCHMARKS["tx"].headline
         figure = Figure(headline.row, "µs")
         run = new_run(rounds=5)
-        run.compare("Java client", {DIWAN: lambda: {figure: 10}, headline.peer: lambda: {figure: 200}})
+        run.compare("Java client", {DIWAN: lambda: {figure: 10}, headline.peers[0]: lambda: {figure: 200}, headline.limit: lambda: {figure: 5}})
 
         with tempfile.TemporaryDirectory() as directory:
             run.results.write(Path(directory, "tx.json"))
             files = generate_files({"tx": BENCHMARKS["tx"]}, Path(directory))
 
         self.assertIn("`bench/run tx` measured commit abc123", files[PAGE])
-        self.assertIn(">20.0×<", files[CHART])
+        self.assertIn("<!-- tx -->\nThe method.\n", files[PAGE])
+        self.assertIn(": 200 (20.0×)<", files[CHART])
+        self.assertIn("does nothing: 5.00 (0.500×)<", files[CHART])
 
     def test_a_block_without_its_end_is_an_error(self):
         page = "<!-- mq -->\nold\n## Batches\n<!-- mq-batches -->\nold\n<!-- end -->\n"
@@ -128,7 +131,7 @@ class ReportTest(unittest.TestCase):
     def test_much_withheld_time_marks_a_section_as_unreliable(self):
         results = new_run(rounds=5).results
         for results.stolen_share, expected in [(0.05, False), (0.051, True)]:
-            self.assertEqual("unreliable" in format_results("tx", "", results), expected)
+            self.assertEqual("unreliable" in format_results("tx", results), expected)
 
     def test_a_lost_message_fails_the_latency_case(self):
         for received in (5000, 5001):

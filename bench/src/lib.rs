@@ -7,6 +7,7 @@ pub use diwan_echo::{
 use diwan_wire_bolt::{Decoded, FrameTooLarge, FrameWriter, Head, decode, write_entry};
 
 pub mod counting;
+pub mod null_server;
 
 /// A request frame with the sample order, recorded from SOFARPC's Java client 5.13.2.
 const ORDER_FRAME: &[u8] = include_bytes!("../frames/bolt-order.bin");

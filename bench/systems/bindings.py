@@ -66,5 +66,5 @@ def measure(run: Run) -> None:
 
 
 BENCHMARK = Benchmark(
-    METHOD, measure, ["bindings-echo", "rpcload"], ["bindings", "h2load"], headline=Headline("Triple call: Dubbo", f"Triple: {CPU.name}", "Dubbo")
+    METHOD, measure, ["bindings-echo", "rpcload"], ["bindings", "h2load"], headline=Headline("Triple call", f"Triple: {CPU.name}", ["Dubbo"])
 )

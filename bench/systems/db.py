@@ -189,5 +189,5 @@ def measure(run: Run) -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["diwan"], ["mariadb", "sysbench", "haproxy", "java"], partial(build_with_maven, BENCH / "shardingsphere"),
-    Headline("Sharded query: ShardingSphere", f"Prepared, in 4 databases, 32 connections: {CPU.name}", SHARDINGSPHERE),
+    Headline("Sharded query", f"Prepared, in 4 databases, 32 connections: {CPU.name}", [SHARDINGSPHERE]),
 )

@@ -82,5 +82,5 @@ def measure(run: Run) -> None:
 
 
 BENCHMARK = Benchmark(
-    METHOD, measure, ["diwan", "diwan-bench-guard"], ["sentinel"], headline=Headline("Token: Sentinel", f"64 in flight: {CPU.name}", "Sentinel")
+    METHOD, measure, ["diwan", "diwan-bench-guard"], ["sentinel"], headline=Headline("Token", f"64 in flight: {CPU.name}", ["Sentinel"])
 )

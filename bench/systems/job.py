@@ -5,7 +5,7 @@ from functools import partial
 
 from runner.benchmark import CPU, MEMORY, RATE, Benchmark, Headline, Run
 from runner.peers import PEERS, install_crate
-from runner.processes import options, output_of, parse_text
+from runner.processes import memory_mib, options, output_of, parse_text
 from runner.results import DIWAN, Figure, Figures
 from testkit import Node, eventually, free_ports, http_request
 
@@ -28,13 +28,14 @@ def load_node(run: Run, node: Node, **more: object) -> str:
     return output_of(run.program("jobload"), *options(listen="127.0.0.1:8080", admin=node.admin, pid=node.pid, seconds=run.seconds, **more))
 
 
-def load_new_node(run: Run, **more: object) -> str:
-    with run.scope():
-        return load_node(run, run.start_node(["job"]), **more)
+def parse_runs(report: str, pid: int) -> Figures:
+    return parse_text(report, CASE, PATTERNS) | {Figure(f"{CASE}: memory without the binary's pages", "MiB"): memory_mib(pid, "RssAnon")}
 
 
 def measure_diwan(run: Run, jobs: int, **schedule: object) -> Figures:
-    return parse_text(load_new_node(run, jobs=jobs, **schedule), CASE, PATTERNS)
+    with run.scope():
+        node = run.start_node(["job"])
+        return parse_runs(load_node(run, node, jobs=jobs, **schedule), node.pid)
 
 
 def measure_ratchjob(run: Run, jobs: int) -> Figures:
@@ -55,11 +56,13 @@ def measure_ratchjob(run: Run, jobs: int) -> Figures:
             eventually("ratchjob creates a job", create_job)
 
         arguments = options(listen=address, pid=server.pid, jobs=jobs, seconds=run.seconds, token="default_token", grid_ms=1000)
-        return parse_text(output_of(run.program("jobload"), "--created", *arguments), CASE, PATTERNS)
+        return parse_runs(output_of(run.program("jobload"), "--created", *arguments), server.pid)
 
 
 def measure_limits(run: Run) -> Figures:
-    figures = parse_text(load_new_node(run, jobs=run.size(2_000, quick=20), every_ms=100), "20,000 due times per second", {"# runs/s": RATE})
+    with run.scope():
+        report = load_node(run, run.start_node(["job"]), jobs=run.size(2_000, quick=20), every_ms=100)
+    figures = parse_text(report, "20,000 due times per second", {"# runs/s": RATE})
 
     case = "A million scheduled jobs"
     with run.scope():
@@ -93,5 +96,5 @@ def measure(run: Run) -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["diwan", "jobload", "armed"], install=partial(install_crate, "ratchjob", "0.3.1"),
-    headline=Headline("Job run: ratchjob", f"{CASE}: {CPU.name}", "ratchjob"),
+    headline=Headline("Job run", f"{CASE}: {CPU.name}", ["ratchjob"]),
 )

@@ -2,11 +2,12 @@
 
 from functools import partial
 
-from runner.benchmark import CPU, RATE, Benchmark, Run
-from runner.processes import cpu_s, in_case, options, output_of, parse_text
+from runner.benchmark import Benchmark, Run
+from runner.processes import options
 from runner.results import Figures
 from testkit import Node, http_request
 
+from .config import OWN_PORT, measure_calls
 from .mq import parse_sends, send
 
 METHOD = """The generators send the same credentials and signatures to a node without logins and to a node with logins, so the difference
@@ -34,12 +35,7 @@ def measure_requests(run: Run, login: str) -> Figures:
         node = run.start_node(["config", "mq"], f"config.login = {login}\nmq.login = {login}")
         token, secret = create_credentials(node)
 
-        case = "Nacos query of 1 KiB"
-        before_s = cpu_s(node.pid)
-        report = output_of(run.program("configload"), *options(clients=64, query_seconds=run.seconds), f"--token={token}")
-        figures = parse_text(report, case, {"# queries/s": RATE})
-        figures[in_case(case, CPU)] = (cpu_s(node.pid) - before_s) * 1e6 / (figures[in_case(case, RATE)] * run.seconds)
-
+        figures = measure_calls(run, OWN_PORT, node.pid, "Nacos query of 1 KiB", *options(query_seconds=run.seconds), f"--token={token}")
         for case, shape in SENDS.items():
             figures |= parse_sends(send(run, node, f"--secret={secret}", *shape), case)
         return figures

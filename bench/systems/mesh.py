@@ -180,7 +180,7 @@ def install() -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["diwan", "meshpeer", "rpcload"], ["haproxy", "wasm", "gateway"], install,
-    Headline("Proxied HTTP/1 request: HAProxy", f"HTTP/1, 50 × 1: {CPU.name}", "HAProxy"),
+    Headline("Proxied HTTP/1 request", f"HTTP/1, 50 × 1: {CPU.name}", ["HAProxy"]),
 )
 GATEWAYS = Benchmark("Each gateway has one core, and one route to a fixed host.", compare_gateways, ["diwan", "meshpeer"], ["gateway"])
 AGAINST_BASELINE = Benchmark("Two builds of Diwan run the same route without filters.", compare_with_baseline, ["diwan", "meshpeer", "rpcload"])

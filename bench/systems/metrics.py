@@ -190,5 +190,5 @@ def measure(run: Run) -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["diwan", "sampleload"], ["prometheus", "victoria"],
-    headline=Headline("Metric sample: VictoriaMetrics", f"Ingested sample: {CPU.name}", "VictoriaMetrics"),
+    headline=Headline("Metric sample", f"Ingested sample: {CPU.name}", ["VictoriaMetrics"]),
 )

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from runner import INTEROP
 from runner.benchmark import CPU, MEMORY, P50_MS, P99_MS, RATE, Benchmark, Headline, Run
-from runner.processes import in_case, options, output_of, parse_json_lines, parse_text, resident_mib, select
+from runner.processes import Record, in_case, options, output_of, parse_json_lines, parse_text, resident_mib, select
 from runner.results import DIWAN, Figure, Figures
 from testkit import Node, eventually, free_port
 
@@ -14,11 +14,12 @@ from .remoting import RemotingClient
 
 METHOD = """Compared with RocketMQ 5.5 and its Java client, which shares the cores with the server. Diwan and `SYNC_FLUSH` acknowledge
 a message once it is on disk, and `ASYNC_FLUSH` does so earlier. RocketMQ's figures include its name server. It rejects sends
-when it is overloaded, and the rates count only those that succeed. The other tables use the Rust generator, with batches of 64
-messages of 128 B unless noted."""
+when it is overloaded, and the rates count only those that succeed. The *null* server acknowledges and discards each message, so it
+shows the limit. The other tables use the Rust generator, with batches of 64 messages of 128 B unless noted."""
 
 SYNC_FLUSH = "RocketMQ, `SYNC_FLUSH`"
 ASYNC_FLUSH = "RocketMQ, `ASYNC_FLUSH`"
+NULL_SERVER = "Null server"
 OWN_NAME_SERVER_PORT = 9876
 OWN_BROKER_PORT = 10911
 GET_BROKER_CLUSTER_INFO = 106
@@ -40,6 +41,11 @@ def start_rocketmq(run: Run, flush: str) -> Broker:
     return Broker(name_server_port, output_of("pgrep", "-g", server.pid).split())
 
 
+def start_null_server(run: Run) -> Broker:
+    port = free_port()
+    return Broker(port, [str(run.start("mqnull", [run.program("mqnull"), f"--listen=127.0.0.1:{port}"], [port]).pid)])
+
+
 def check_delivery(latency: dict[str, float], seconds: int) -> None:
     """Raises an error if a message failed or was lost, because the percentiles would omit it."""
     # The client never sends early, so it counts every message that is due in the measured period.
@@ -49,17 +55,25 @@ def check_delivery(latency: dict[str, float], seconds: int) -> None:
         raise RuntimeError(f"the consumer received only {latency['received']} of {sent} messages: {latency}")
 
 
-def measure_java_client(run: Run, broker: Broker) -> Figures:
-    def load(mode: str, **more: object) -> list[dict[str, float]]:
-        return parse_json_lines(output_of(INTEROP / "rocketmq/run", mode, *options(namesrv=f"127.0.0.1:{broker.name_server_port}", **more)))
+def run_java_client(broker: Broker, mode: str, **more: object) -> list[Record]:
+    return parse_json_lines(output_of(INTEROP / "rocketmq/run", mode, *options(namesrv=f"127.0.0.1:{broker.name_server_port}", **more)))
+
+
+def measure_single_sends(run: Run, broker: Broker) -> Figures:
+    durations = {"seconds": run.seconds, "warmup": run.size(15, quick=5)}
 
     figures: Figures = {}
-    for record in load("bench", pids=",".join(broker.pids), in_flight="64,1024", seconds=run.seconds, warmup=run.size(15, quick=5), floor=run.work):
+    for record in run_java_client(broker, "bench", pids=",".join(broker.pids), in_flight="64,1024", floor=run.work, **durations):
         case = f"{record['bytes']:,} B, {record['in_flight']:,} in flight"
         figures |= select(record, case, server_cpu_us_per_msg=CPU, msgs_per_s=RATE, errors=Figure("failed sends", "count"))
+    return figures
+
+
+def measure_java_client(run: Run, broker: Broker) -> Figures:
+    figures = measure_single_sends(run, broker)
 
     latency_seconds = 2 * run.seconds
-    latency = load("latency", rate=run.size(500, quick=50), seconds=latency_seconds)[0]
+    latency = run_java_client(broker, "latency", rate=run.size(500, quick=50), seconds=latency_seconds)[0]
     check_delivery(latency, latency_seconds)
 
     figures |= select(latency, "From send to callback, 500 per second", p50_ms=P50_MS, p99_ms=P99_MS)
@@ -110,6 +124,7 @@ def measure(run: Run) -> None:
             ASYNC_FLUSH: start_rocketmq(run, "async"),
         }
         products = {product: partial(measure_java_client, run, broker) for product, broker in brokers.items()}
+        products[NULL_SERVER] = partial(measure_single_sends, run, start_null_server(run))
         run.compare("Single sends", products, jvms=[SYNC_FLUSH, ASYNC_FLUSH])
 
     run.compare("Rust generator", {DIWAN: partial(measure_batches, run, 0), "With a continuous scrub": partial(measure_batches, run, 1)})
@@ -117,6 +132,6 @@ def measure(run: Run) -> None:
 
 
 BENCHMARK = Benchmark(
-    METHOD, measure, ["diwan", "mqload"], ["rocketmq", "rocketmq-server"],
-    headline=Headline("Message of 1 KiB: RocketMQ with SYNC_FLUSH", f"1,024 B, 64 in flight: {CPU.name}", SYNC_FLUSH),
+    METHOD, measure, ["diwan", "mqload", "mqnull"], ["rocketmq", "rocketmq-server"],
+    headline=Headline("Message of 1 KiB", f"1,024 B, 64 in flight: {CPU.name}", [SYNC_FLUSH], NULL_SERVER),
 )

@@ -172,5 +172,5 @@ def install() -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["diwan", "mqload"], ["java", "go"], install,
-    Headline("Message in a synced batch: Kafka", f"{CASE}: {CPU.name}", KAFKA),
+    Headline("Message in a synced batch", f"{CASE}: {CPU.name}", [KAFKA]),
 )

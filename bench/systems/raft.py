@@ -114,5 +114,5 @@ def measure(run: Run) -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["kv", "raftload", "wal", "freeze"], ["jraft"],
-    headline=Headline("Raft write: JRaft", f"Write of 16 B, 64 in flight: {CPU.name}", "JRaft"),
+    headline=Headline("Raft write", f"Write of 16 B, 64 in flight: {CPU.name}", ["JRaft"]),
 )

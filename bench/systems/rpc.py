@@ -18,6 +18,7 @@ returns constant bytes, so it shows the cost of the system calls alone. With one
 result."""
 
 SOFARPC = "SOFARPC"
+BARE = "Bare"
 # The name of each recorded request, and a text that its response must contain.
 PAYLOADS = {
     "echo100": ("Echo of 100 B", "0123456789abcdef" * 6),
@@ -59,7 +60,7 @@ def start_server(run: Run, product: str, port: int, response: Path | None = None
     commands: dict[str, list[object]] = {
         DIWAN: [run.program("echo"), "--addr", f"127.0.0.1:{port}"],
         SOFARPC: [*JAVA, "server", port, "20,200,10000"],
-        "Bare": [run.program("bare"), f"127.0.0.1:{port}", response],
+        BARE: [run.program("bare"), f"127.0.0.1:{port}", response],
         "With `#[diwan::main]`": [run.program("booted")],
     }
     return run.start(product, [*SERVER_CORE, *commands[product]], [], ready=lambda: call_echo(port))
@@ -98,14 +99,14 @@ def measure_allocations(run: Run) -> Figures:
 
 def measure(run: Run) -> None:
     with run.scope():
-        ports = {product: free_port() for product in (DIWAN, SOFARPC, "Bare")}
+        ports = {product: free_port() for product in (DIWAN, SOFARPC, BARE)}
         servers = {product: start_server(run, product, ports[product]) for product in (DIWAN, SOFARPC)}
         response = run.directory() / "response"
         response.write_bytes(call_echo(ports[DIWAN]))
-        bare = start_server(run, "Bare", ports["Bare"], response)
+        bare = start_server(run, BARE, ports[BARE], response)
 
         products = {product: partial(measure_calls, run, server, ports[product], CASES) for product, server in servers.items()}
-        products["Bare"] = partial(measure_calls, run, bare, ports["Bare"], [case for case in CASES if case[0] == "echo100"])
+        products[BARE] = partial(measure_calls, run, bare, ports[BARE], [case for case in CASES if case[0] == "echo100"])
         run.compare("Calls", products, jvms=[SOFARPC])
 
     run.compare("Start", {product: partial(measure_start, run, product) for product in (DIWAN, "With `#[diwan::main]`", SOFARPC)})
@@ -115,5 +116,5 @@ def measure(run: Run) -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["echo", "booted", "bare", "hessian", "allocations", "rpcload"], ["java"], partial(build_with_maven, BENCH / "java"),
-    Headline("RPC call: SOFARPC", f"Echo of 100 B, 100 × 1: {CPU.name}", SOFARPC),
+    Headline("RPC call", f"Echo of 100 B, 100 × 1: {CPU.name}", [SOFARPC], BARE),
 )

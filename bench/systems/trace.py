@@ -72,5 +72,5 @@ def measure(run: Run) -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["diwan", "traceload", "spans", "diwan-bench-spans", "ingest"], install=partial(install_wheel, "rotel", "0.0.1a15"),
-    headline=Headline("Span: Rotel", f"Spans: {CPU.name}", "Rotel"),
+    headline=Headline("Span", f"Spans: {CPU.name}", ["Rotel"]),
 )

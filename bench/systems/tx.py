@@ -18,6 +18,7 @@ Java client, which shares the cores with the server."""
 
 FILE_STORE = "Seata, file store"
 RAFT_STORE = "Seata, Raft store"
+NULL_SERVER = "Null server"
 OWN_PORT = 8091
 
 
@@ -64,7 +65,7 @@ def measure(run: Run) -> None:
             DIWAN: (OWN_PORT, run.start_node(["tx"]).pid),
             FILE_STORE: start_seata(run, "file"),
             RAFT_STORE: start_seata(run, "raft"),
-            "Null server": (null_port, run.start("txnull", [run.program("txnull"), f"--listen=127.0.0.1:{null_port}"], [null_port]).pid),
+            NULL_SERVER: (null_port, run.start("txnull", [run.program("txnull"), f"--listen=127.0.0.1:{null_port}"], [null_port]).pid),
         }
         products = {product: partial(measure_java_client, run, *server) for product, server in servers.items()}
         run.compare("Java client", products, jvms=[FILE_STORE, RAFT_STORE])
@@ -76,5 +77,5 @@ def measure(run: Run) -> None:
 
 BENCHMARK = Benchmark(
     METHOD, measure, ["diwan", "txload", "txnull"], ["seata", "mariadb"], partial(build_with_maven, BENCH / "seata-server"),
-    Headline("Transaction: Seata's file store", f"64 in flight: {CPU.name}", FILE_STORE),
+    Headline("Transaction", f"64 in flight: {CPU.name}", [FILE_STORE], NULL_SERVER),
 )

@@ -3,14 +3,13 @@
 //! It shows the maximum throughput of Seata's clients. A benchmark result that is close to this
 //! maximum measures the client and not the coordinator.
 
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io;
 use std::net::SocketAddr;
 
 use clap::Parser;
+use diwan_bench::null_server::{self, Responder};
 use diwan_wire_seata::frame::{Decoded, EncodingCodes, FRAME_BYTES_MAX, Kind, decode, write};
 use diwan_wire_seata::{GlobalStatus, IdentifyResponse, Message, Outcome, binary};
-use mio::net::{TcpListener, TcpStream};
-use mio::{Events, Interest, Poll, Token};
 
 #[derive(Parser)]
 struct Arguments {
@@ -19,66 +18,34 @@ struct Arguments {
     listen: SocketAddr,
 }
 
-const LISTENER: Token = Token(usize::MAX);
-
-struct Connection {
-    stream: TcpStream,
-    input: Vec<u8>,
-    output: Vec<u8>,
+struct Coordinator {
+    last_xid: i64,
 }
 
-impl Connection {
-    /// Responds to the available requests. Returns false if the client has disconnected.
-    fn serve_requests(&mut self, buffer: &mut [u8], last_xid: &mut i64) -> io::Result<bool> {
-        loop {
-            match self.stream.read(buffer) {
-                Ok(0) => return Ok(false),
-                Ok(count) => self.input.extend_from_slice(&buffer[..count]),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error),
-            }
+impl Responder for Coordinator {
+    fn respond(&mut self, input: &[u8], output: &mut Vec<u8>) -> io::Result<Option<usize>> {
+        let decoded = decode(input, FRAME_BYTES_MAX).map_err(io::Error::other)?;
+        let Decoded::Frame { frame, bytes } = decoded else {
+            return Ok(None);
+        };
+
+        if frame.kind == Kind::Ping {
+            write(output, Kind::Pong, EncodingCodes::DEFAULT, frame.id, |_| {});
+            return Ok(Some(bytes));
         }
 
-        let mut consumed = 0;
-        while let Ok(Decoded::Frame { frame, bytes }) =
-            decode(&self.input[consumed..], FRAME_BYTES_MAX)
-        {
-            consumed += bytes;
-            let id = frame.id;
-            if frame.kind == Kind::Ping {
-                write(
-                    &mut self.output,
-                    Kind::Pong,
-                    EncodingCodes::DEFAULT,
-                    id,
-                    |_| {},
-                );
-                continue;
-            }
-
-            let request = binary::decode(frame.body).map_err(io::Error::other)?;
-            if let Some(response) = response_to(&request, last_xid) {
-                write(
-                    &mut self.output,
-                    Kind::Response,
-                    EncodingCodes::DEFAULT,
-                    id,
-                    |out| {
-                        binary::encode(&response, out);
-                    },
-                );
-            }
+        let request = binary::decode(frame.body).map_err(io::Error::other)?;
+        if let Some(response) = response_to(&request, &mut self.last_xid) {
+            let encode = |out: &mut Vec<u8>| binary::encode(&response, out);
+            write(
+                output,
+                Kind::Response,
+                EncodingCodes::DEFAULT,
+                frame.id,
+                encode,
+            );
         }
-
-        self.input.drain(..consumed);
-        while !self.output.is_empty() {
-            match self.stream.write(&self.output) {
-                Ok(count) => drop(self.output.drain(..count)),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(true)
+        Ok(Some(bytes))
     }
 }
 
@@ -109,46 +76,6 @@ fn response_to(request: &Message, last_xid: &mut i64) -> Option<Message> {
     })
 }
 
-/// Runs the event loop: accepts connections and responds to their requests.
 fn main() -> io::Result<()> {
-    let arguments = Arguments::parse();
-    let mut poll = Poll::new()?;
-    let mut events = Events::with_capacity(1024);
-    let mut listener = TcpListener::bind(arguments.listen)?;
-    poll.registry()
-        .register(&mut listener, LISTENER, Interest::READABLE)?;
-
-    // A connection's token is its index. The slot of a closed connection is not reused.
-    let mut links: Vec<Option<Connection>> = Vec::new();
-    let mut buffer = vec![0; 256 << 10];
-    let mut last_xid = 0;
-
-    loop {
-        match poll.poll(&mut events, None) {
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            other => other?,
-        }
-        for event in &events {
-            if event.token() == LISTENER {
-                while let Ok((mut stream, _)) = listener.accept() {
-                    stream.set_nodelay(true)?;
-                    let interest = Interest::READABLE | Interest::WRITABLE;
-                    poll.registry()
-                        .register(&mut stream, Token(links.len()), interest)?;
-                    links.push(Some(Connection {
-                        stream,
-                        input: Vec::new(),
-                        output: Vec::new(),
-                    }));
-                }
-            } else if let Some(slot) = links.get_mut(event.token().0)
-                && let Some(connection) = slot
-                && !connection
-                    .serve_requests(&mut buffer, &mut last_xid)
-                    .unwrap_or(false)
-            {
-                *slot = None;
-            }
-        }
-    }
+    null_server::serve(Arguments::parse().listen, Coordinator { last_xid: 0 })
 }

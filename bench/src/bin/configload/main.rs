@@ -2,7 +2,7 @@
 //!
 //! It measures the time until each client has a new value, including the listen requests and the
 //! query that a change causes. With `--query-seconds`, the clients query the value in a loop
-//! instead.
+//! instead. With `--register-seconds`, they register and deregister instances.
 
 mod connection;
 
@@ -12,6 +12,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use diwan_load::process::cpu_us;
 use hyper::Request;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
@@ -41,6 +42,12 @@ struct Arguments {
     /// Measure queries per second for this long, instead of pushes
     #[arg(long)]
     query_seconds: Option<u64>,
+    /// Measure registrations and deregistrations per second for this long, instead of pushes
+    #[arg(long, conflicts_with = "query_seconds")]
+    register_seconds: Option<u64>,
+    /// Process ID of the server, whose CPU time each change then reports
+    #[arg(long)]
+    pid: Option<u32>,
     /// The access token to send with every request
     #[arg(long, default_value = "")]
     token: String,
@@ -51,6 +58,8 @@ static TOKEN: OnceLock<String> = OnceLock::new();
 type BoxError = Box<dyn Error + Send + Sync>;
 
 const GROUP: &str = "DEFAULT_GROUP";
+/// The error code of requests that arrive before the server has processed the connection's setup.
+const NOT_REGISTERED: u32 = 301;
 
 /// The fields that a listener reads from responses and pushes.
 #[derive(Debug, Default, Deserialize)]
@@ -77,25 +86,51 @@ fn key_fields(data_id: &str) -> String {
     format!(r#""dataId":"{data_id}","group":"{GROUP}","tenant":"""#)
 }
 
-/// Queries a value until `deadline`, and returns the number of successful queries.
-async fn query_until(
+/// Sends the JSON bodies in turn until `deadline`, and returns the number of successful calls.
+async fn call_until(
     server: SocketAddr,
-    data_id: String,
+    class: &str,
+    bodies: Vec<String>,
     deadline: Instant,
 ) -> Result<u64, BoxError> {
     let mut connection = Connection::open(server).await?;
-    let query = format!("{{{}}}", key_fields(&data_id));
     let mut count = 0;
     while Instant::now() < deadline {
-        let response = call_and_parse(&mut connection, "ConfigQueryRequest", &query).await?;
-        // Requests fail until the server has processed the connection's setup.
+        let response =
+            call_and_parse(&mut connection, class, &bodies[count % bodies.len()]).await?;
         if response.result_code == 200 {
             count += 1;
-        } else if response.error_code != 301 {
+        } else if count > 0 || response.error_code != NOT_REGISTERED {
             return Err(format!("{response:?}").into());
         }
     }
-    Ok(count)
+    Ok(count as u64)
+}
+
+/// Returns the requests with which a client joins and leaves a service. Ten clients share one.
+fn instance_requests(client: usize) -> Vec<String> {
+    let request = |kind: &str| {
+        let instance = json!({
+            "ip": format!("10.1.{}.{}", client / 256, client % 256),
+            "port": 8080,
+            "weight": 1.0,
+            "healthy": true,
+            "enabled": true,
+            "ephemeral": true,
+            "clusterName": "DEFAULT",
+            "metadata": {"preserved.register.source": "SPRING_CLOUD"},
+        });
+        json!({
+            "type": kind,
+            "namespace": "public",
+            "groupName": GROUP,
+            "serviceName": format!("configload-{}", client / 10),
+            "instance": instance,
+        })
+    };
+    ["registerInstance", "deregisterInstance"]
+        .map(|kind| request(kind).to_string())
+        .into()
 }
 
 /// Runs one client. It sends an empty string to `value_sender` once it is listening, and then each
@@ -167,6 +202,8 @@ async fn main() -> Result<(), BoxError> {
         changes,
         bytes,
         query_seconds,
+        register_seconds,
+        pid,
         token,
     } = Arguments::parse();
 
@@ -177,7 +214,16 @@ async fn main() -> Result<(), BoxError> {
 
     if let Some(seconds) = query_seconds {
         publish_value(server, &data_id, &"x".repeat(bytes)).await?;
-        return measure_query_rate(server, &data_id, clients, seconds).await;
+        let queries = vec![vec![format!("{{{}}}", key_fields(&data_id))]; clients];
+        let rate = measure_rate(server, "ConfigQueryRequest", queries, seconds).await?;
+        println!("{rate} queries/s");
+        return Ok(());
+    }
+    if let Some(seconds) = register_seconds {
+        let requests = (0..clients).map(instance_requests).collect();
+        let rate = measure_rate(server, "InstanceRequest", requests, seconds).await?;
+        println!("{rate} requests/s");
+        return Ok(());
     }
 
     // Each listener reports every value that it receives, and the error that ends it.
@@ -205,6 +251,7 @@ async fn main() -> Result<(), BoxError> {
     let mut listening = 0;
     for change in 0..=changes {
         let value = format!("{change}-{}", "x".repeat(bytes));
+        let cpu_before_us = pid.map(cpu_us).transpose()?;
         let started_at = Instant::now();
         if change > 0 {
             publish_value(server, &data_id, &value).await?;
@@ -229,6 +276,10 @@ async fn main() -> Result<(), BoxError> {
             }
         }
 
+        // Let the clients listen again before the next change is measured.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let cpu_after_us = pid.map(cpu_us).transpose()?;
+
         let ms = |index: usize| latencies[index].as_secs_f64() * 1e3;
         let line = json!({
             "clients": clients,
@@ -236,32 +287,26 @@ async fn main() -> Result<(), BoxError> {
             "acknowledged_ms": acknowledged.as_secs_f64() * 1e3,
             "p50_ms": ms(clients / 2),
             "last_ms": ms(clients - 1),
+            "server_cpu_us": cpu_after_us.zip(cpu_before_us).map(|(after, before)| after - before),
         });
         println!("{line}");
-
-        // Let the clients listen again before the next change is measured.
-        tokio::time::sleep(Duration::from_millis(500)).await;
     }
     Ok(())
 }
 
-/// Lets `clients` connections query `data_id` in a loop, and prints the total rate.
-async fn measure_query_rate(
+/// Runs one connection for each list of bodies, and returns the total number of calls per second.
+async fn measure_rate(
     server: SocketAddr,
-    data_id: &str,
-    clients: usize,
+    class: &'static str,
+    bodies: Vec<Vec<String>>,
     seconds: u64,
-) -> Result<(), BoxError> {
+) -> Result<u64, BoxError> {
     let deadline = Instant::now() + Duration::from_secs(seconds);
-    let query_tasks: JoinSet<_> = (0..clients)
-        .map(|_| query_until(server, data_id.to_owned(), deadline))
-        .collect();
-    let queries = query_tasks
-        .join_all()
-        .await
+    let clients: JoinSet<_> = bodies
         .into_iter()
-        .sum::<Result<u64, _>>()?;
+        .map(|bodies| call_until(server, class, bodies, deadline))
+        .collect();
 
-    println!("{} queries/s", queries / seconds);
-    Ok(())
+    let calls: Result<u64, _> = clients.join_all().await.into_iter().sum();
+    Ok(calls? / seconds)
 }
