@@ -151,6 +151,8 @@ pub fn register_publisher(
     frame.extend(content);
     stream.write_all(&frame).ok()?;
 
+    skip_heartbeats(stream)?;
+
     // The response header has the codec at offset 9 and the status at offset 10, followed by the
     // lengths of the class name, the headers and the content. Only the low half of the last is
     // read.
@@ -166,6 +168,16 @@ pub fn register_publisher(
         (Answer::RegisterResponse(response), _) => Some(response),
         other => panic!("unexpected response: {other:?}"),
     }
+}
+
+/// Waits for a response. The registry may send a heartbeat at any time, which is a request of 22
+/// bytes with the command 0.
+fn skip_heartbeats(stream: &mut TcpStream) -> Option<()> {
+    let mut start = [0; 4];
+    while stream.peek(&mut start).ok()? == start.len() && start == [1, 1, 0, 0] {
+        stream.read_exact(&mut [0; 22]).ok()?;
+    }
+    Some(())
 }
 
 const JSON: &str = "Content-Type: application/json\r\n";
