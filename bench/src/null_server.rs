@@ -61,7 +61,7 @@ impl Connection {
 /// # Errors
 ///
 /// Returns only if the address cannot be bound or polling fails.
-pub fn serve(address: SocketAddr, mut responder: impl Responder) -> io::Result<()> {
+pub fn serve_forever(address: SocketAddr, mut responder: impl Responder) -> io::Result<()> {
     let mut poll = Poll::new()?;
     let mut events = Events::with_capacity(1024);
     let mut listener = TcpListener::bind(address)?;

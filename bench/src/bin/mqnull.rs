@@ -76,5 +76,5 @@ fn main() -> io::Result<()> {
         route: route.write(false),
         last_offset: 0,
     };
-    null_server::serve(address, responder)
+    null_server::serve_forever(address, responder)
 }

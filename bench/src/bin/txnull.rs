@@ -77,5 +77,5 @@ fn response_to(request: &Message, last_xid: &mut i64) -> Option<Message> {
 }
 
 fn main() -> io::Result<()> {
-    null_server::serve(Arguments::parse().listen, Coordinator { last_xid: 0 })
+    null_server::serve_forever(Arguments::parse().listen, Coordinator { last_xid: 0 })
 }

@@ -68,11 +68,13 @@ struct Waiter<S: Service> {
     accepted: Option<oneshot::Sender<()>>,
 }
 
+type Request<S> = (Vec<<S as Service>::Command>, Waiter<S>);
+
 /// A handle to the task that batches a service's commands.
 pub(crate) struct Submitter<S: Service> {
     proposer: Arc<dyn Proposer>,
     /// The queue of the batching task. Without it, each submission is an entry of its own.
-    batching: Option<mpsc::UnboundedSender<(Vec<S::Command>, Waiter<S>)>>,
+    batching: Option<mpsc::UnboundedSender<Request<S>>>,
 }
 
 impl<S: Service> Clone for Submitter<S> {
