@@ -26,7 +26,7 @@ jobs:
       image: rust:1.100-bookworm
       # The tests create mount and network namespaces, and leave orphans for an init process to reap.
       options: --privileged --init
-    timeout-minutes: 180
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup

@@ -19,6 +19,7 @@ from . import INTEROP, TARGET, machine
 from .benchmark import Run
 from .build import SHIPPED_PROFILE, Source, build, find_build_override, find_missing_programs
 from .children import Interrupted, raise_on_stop_signals, run_command, run_isolated
+from .optimise import build_optimised_binary
 from .publish import PUBLISHED_ROUNDS_MIN, PUBLISHED_SECONDS_MIN, check_report, publish, write_report
 from .report import format_results
 from .results import Conditions, ReportError, Results
@@ -53,6 +54,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--build", type=parse_build, action="append", default=[], metavar="NAME=DIRECTORY", help="another build for `builds`")
     parser.add_argument("--check", action="store_true", help="only verify that the published page matches bench/results")
     parser.add_argument("--report", action="store_true", help="only generate the published page from bench/results")
+    parser.add_argument("--optimise", action="store_true", help="only build target/dist/diwan, as a release does")
     parser.add_argument("--list", action="store_true", help="only print the systems")
     # The process that has been started in a network namespace measures this system.
     parser.add_argument("--measure", help=argparse.SUPPRESS)
@@ -84,7 +86,9 @@ def prepare(systems: list[str], arguments: argparse.Namespace) -> Source:
 
     source = Source.record()
     if arguments.programs is None:
-        build(programs)
+        build(programs - {"diwan"})
+        if "diwan" in programs:
+            build_optimised_binary(EXCERPTS["training"].programs)
     return source
 
 
@@ -158,14 +162,14 @@ def run_system(system: str, arguments: argparse.Namespace, source: Source) -> bo
 
 def run_systems(arguments: argparse.Namespace) -> None:
     systems = arguments.systems or list(BENCHMARKS)
-    try:
-        source = prepare(systems, arguments)
-    except subprocess.CalledProcessError as error:
-        print(f"cannot prepare the benchmarks: {error}", file=sys.stderr)
-        sys.exit(error.returncode)
-
+    source = prepare(systems, arguments)
     if failed := [system for system in systems if not run_system(system, arguments, source)]:
         sys.exit(f"these benchmarks have failed: {', '.join(failed)}")
+
+
+def build_release() -> None:
+    run_command([INTEROP / "setup", "namespaces"])
+    build_optimised_binary(EXCERPTS["training"].programs)
 
 
 def main() -> None:
@@ -181,13 +185,19 @@ def main() -> None:
     else:
         raise_on_stop_signals()
         with lock_scratch():
-            run_systems(arguments)
+            if arguments.optimise:
+                build_release()
+            else:
+                run_systems(arguments)
 
 
 try:
     main()
 except ReportError as error:
     sys.exit(str(error))
+except subprocess.CalledProcessError as error:
+    print(f"cannot prepare the benchmarks: {error}", file=sys.stderr)
+    sys.exit(error.returncode)
 except Interrupted as interruption:
     print(interruption, file=sys.stderr)
     sys.exit(interruption.exit_code)

@@ -1,7 +1,7 @@
 """Builds the programs, and records the code from which they were built."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
@@ -69,9 +69,14 @@ def find_missing_programs(directory: Path, programs: set[str]) -> list[str]:
     return sorted(name for name in programs if not ((directory / name).is_file() and os.access(directory / name, os.X_OK)))
 
 
+def select_binaries(binaries: Sequence[str]) -> list[str]:
+    return [*(f"--package={package}" for package in PACKAGES), *(f"--bin={binary}" for binary in binaries)]
+
+
 def build(programs: set[str]) -> None:
+    """Builds without a profile of training loads, as users build their own programs."""
     binaries = sorted(programs - OTHER_PROGRAMS.keys())
-    selections = [[*(f"--package={package}" for package in PACKAGES), *(f"--bin={binary}" for binary in binaries)]]
+    selections = [select_binaries(binaries)] if binaries else []
     selections += [selection for program, selection in OTHER_PROGRAMS.items() if program in programs]
 
     for selection in selections:

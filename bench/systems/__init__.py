@@ -4,7 +4,7 @@ from importlib import import_module
 
 from runner.benchmark import Benchmark
 
-from . import builds, db_move, mesh
+from . import builds, db_move, mesh, training
 
 NAMES = """rpc bindings raft log config registry mq mq-batches mq-tier isolation job tx saga guard trace metrics
 mesh db logins console node standby soak"""
@@ -12,4 +12,10 @@ mesh db logins console node standby soak"""
 BENCHMARKS: dict[str, Benchmark] = {name: import_module(f"systems.{name.replace('-', '_')}").BENCHMARK for name in NAMES.split()}
 
 # These comparisons run only if they are named, and are never published.
-EXCERPTS = {"mesh-gateway": mesh.GATEWAYS, "mesh-baseline": mesh.AGAINST_BASELINE, "db-move": db_move.BENCHMARK, "builds": builds.BENCHMARK}
+EXCERPTS = {
+    "mesh-gateway": mesh.GATEWAYS,
+    "mesh-baseline": mesh.AGAINST_BASELINE,
+    "db-move": db_move.BENCHMARK,
+    "builds": builds.BENCHMARK,
+    "training": training.BENCHMARK,
+}
