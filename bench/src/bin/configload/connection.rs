@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use diwan_wire_nacos::Payload;
 use prost::Message as _;
+use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -53,8 +54,9 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects to the gRPC port that belongs to the HTTP port `server`, and opens a session.
-    pub(crate) async fn open(server: SocketAddr) -> Result<Self, BoxError> {
+    /// Connects to the gRPC port that belongs to the HTTP port `server`, and opens a session. Nacos
+    /// accepts instances only if its `module` is `naming`.
+    pub(crate) async fn open(server: SocketAddr, module: &str) -> Result<Self, BoxError> {
         let socket = TcpStream::connect((server.ip(), server.port() + 1000)).await?;
         socket.set_nodelay(true)?;
 
@@ -75,9 +77,10 @@ impl Connection {
         connection.queue_frame(WINDOW_UPDATE, 0, 0, &window);
         connection.queue_frame(HEADERS, END_HEADERS, SESSION_STREAM, SESSION_HEADERS);
 
-        let setup = r#"{"clientVersion":"configload","tenant":"","labels":{"module":"config"}}"#;
+        let setup =
+            json!({"clientVersion": "configload", "tenant": "", "labels": {"module": module}});
         connection
-            .send_on_session("ConnectionSetupRequest", setup)
+            .send_on_session("ConnectionSetupRequest", &setup.to_string())
             .await?;
         Ok(connection)
     }

@@ -57,19 +57,21 @@ static TOKEN: OnceLock<String> = OnceLock::new();
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
+const INSTANCE: &str = "InstanceRequest";
 const GROUP: &str = "DEFAULT_GROUP";
-/// The error code of requests that arrive before the server has processed the connection's setup.
-const NOT_REGISTERED: u32 = 301;
+/// The error codes of requests that arrive before the server has processed the connection's setup.
+const NOT_REGISTERED: [i32; 2] = [301, -401];
 
 /// The fields that a listener reads from responses and pushes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct NacosMessage {
     result_code: u32,
-    error_code: u32,
-    request_id: String,
-    md5: String,
-    content: String,
+    error_code: i32,
+    // r-nacos sends null for absent fields.
+    request_id: Option<String>,
+    md5: Option<String>,
+    content: Option<String>,
 }
 
 async fn call_and_parse(
@@ -93,14 +95,19 @@ async fn call_until(
     bodies: Vec<String>,
     deadline: Instant,
 ) -> Result<u64, BoxError> {
-    let mut connection = Connection::open(server).await?;
+    let module = if class == INSTANCE {
+        "naming"
+    } else {
+        "config"
+    };
+    let mut connection = Connection::open(server, module).await?;
     let mut count = 0;
     while Instant::now() < deadline {
         let response =
             call_and_parse(&mut connection, class, &bodies[count % bodies.len()]).await?;
         if response.result_code == 200 {
             count += 1;
-        } else if count > 0 || response.error_code != NOT_REGISTERED {
+        } else if count > 0 || !NOT_REGISTERED.contains(&response.error_code) {
             return Err(format!("{response:?}").into());
         }
     }
@@ -141,7 +148,7 @@ async fn run_listener(
     value_sender: mpsc::UnboundedSender<String>,
 ) -> Result<(), BoxError> {
     const LISTEN: &str = "ConfigBatchListenRequest";
-    let connection = &mut Connection::open(server).await?;
+    let connection = &mut Connection::open(server, "config").await?;
     let key = key_fields(&data_id);
     let query = format!("{{{key}}}");
     let with_md5 = |md5: &str| {
@@ -161,7 +168,7 @@ async fn run_listener(
 
     loop {
         let push: NacosMessage = serde_json::from_slice(connection.next_push().await?.json())?;
-        let response = format!(r#"{{"requestId":"{}","resultCode":200}}"#, push.request_id);
+        let response = json!({"requestId": push.request_id, "resultCode": 200}).to_string();
         connection
             .send_on_session("ConfigChangeNotifyResponse", &response)
             .await?;
@@ -169,8 +176,8 @@ async fn run_listener(
         // Like the Java client, find out what changed, query the new value, and listen again.
         call_and_parse(connection, LISTEN, &listen).await?;
         let value = call_and_parse(connection, "ConfigQueryRequest", &query).await?;
-        listen = with_md5(&value.md5);
-        value_sender.send(value.content)?;
+        listen = with_md5(&value.md5.unwrap_or_default());
+        value_sender.send(value.content.unwrap_or_default())?;
         call_and_parse(connection, LISTEN, &listen).await?;
     }
 }
@@ -221,7 +228,7 @@ async fn main() -> Result<(), BoxError> {
     }
     if let Some(seconds) = register_seconds {
         let requests = (0..clients).map(instance_requests).collect();
-        let rate = measure_rate(server, "InstanceRequest", requests, seconds).await?;
+        let rate = measure_rate(server, INSTANCE, requests, seconds).await?;
         println!("{rate} requests/s");
         return Ok(());
     }
