@@ -99,9 +99,11 @@ def measure_requests(run: Run, wire: str, port: int, pid: int) -> Figures:
     return figures | {in_case("After the load", MEMORY): resident_mib(pid)}
 
 
-def start_upstream(run: Run, wire: str) -> int:
+def start_upstream(run: Run, wire: str, body_bytes: int = 1024) -> int:
+    """`body_bytes` does not apply to gRPC."""
     upstream_port = free_port()
-    upstream = [run.program("meshpeer"), "grpc-upstream" if wire == "grpc" else "upstream", f"127.0.0.1:{upstream_port}"]
+    address = f"127.0.0.1:{upstream_port}"
+    upstream = [run.program("meshpeer"), *(["grpc-upstream", address] if wire == "grpc" else ["upstream", address, str(body_bytes)])]
     run.start("upstream", [*LOAD_CORE, *upstream], [upstream_port])
     return upstream_port
 

@@ -14,15 +14,14 @@ from runner.processes import options, output_of
 from testkit import cluster, free_port
 
 from .isolation import HOSTS, find_leader
-from .mesh import EDGE_FILTERS, PROTOCOLS, write_config
+from .mesh import EDGE_FILTERS, PROTOCOLS, start_upstream, write_config
 
 SECONDS = 2
-# The generators share code with the node, so their own profiles are discarded.
-WITHOUT_PROFILE = {"LLVM_PROFILE_FILE": os.devnull}
 
 
 def send_load(run: Run, program: str, *arguments: object) -> None:
-    output_of(run.program(program), *arguments, variables=WITHOUT_PROFILE)
+    """A generator shares code with the node, so its own profile is discarded."""
+    output_of(run.program(program), *arguments, variables={"LLVM_PROFILE_FILE": os.devnull})
 
 
 def load_logs(run: Run, pid: int, transaction_host: str, queue_host: str) -> None:
@@ -60,10 +59,7 @@ def train_cluster(run: Run) -> None:
 
 
 def train_proxy(run: Run, wire: str, filters: Sequence[object] = ()) -> None:
-    upstream_port = free_port()
-    upstream = ["grpc-upstream", f"127.0.0.1:{upstream_port}"] if wire == "grpc" else ["upstream", f"127.0.0.1:{upstream_port}", "300"]
-    run.start("upstream", [run.program("meshpeer"), *upstream], [upstream_port], WITHOUT_PROFILE)
-
+    upstream_port = start_upstream(run, wire, body_bytes=300)
     port = free_port()
     config = write_config(run, "mosn.json", wire, port, upstream_port, filters)
     proxy = run.start("proxy", [run.program("diwan"), "mesh", "--config", config], [port])
