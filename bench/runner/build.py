@@ -73,6 +73,10 @@ def select_binaries(binaries: Sequence[str]) -> list[str]:
     return [*(f"--package={package}" for package in PACKAGES), *(f"--bin={binary}" for binary in binaries)]
 
 
+def run_cargo(selection: Sequence[str], variables: Sequence[str] = ()) -> None:
+    run_command(["env", *variables, "cargo", "build", "--locked", f"--profile={SHIPPED_PROFILE}", *selection], cwd=ROOT)
+
+
 def build(programs: set[str]) -> None:
     """Builds without a profile of training loads, as users build their own programs."""
     binaries = sorted(programs - OTHER_PROGRAMS.keys())
@@ -80,4 +84,4 @@ def build(programs: set[str]) -> None:
     selections += [selection for program, selection in OTHER_PROGRAMS.items() if program in programs]
 
     for selection in selections:
-        run_command(["cargo", "build", "--locked", "--profile", SHIPPED_PROFILE, *selection], cwd=ROOT)
+        run_cargo(selection)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from . import ROOT, TARGET
-from .build import SHIPPED_PROFILE, select_binaries
+from .build import SHIPPED_PROFILE, run_cargo, select_binaries
 from .children import run_command, run_isolated
 from .processes import output_of
 
@@ -25,13 +25,12 @@ def find_profile_tool() -> Path:
     return tool
 
 
-def build_with_flag(flag: str, target: Path, binaries: Sequence[str]) -> None:
+def build_with_flag(flag: str, target: Path, binaries: Sequence[str], variables: Sequence[str] = ()) -> None:
     """Both builds must select the same packages. Otherwise their symbols differ, and the profile is silently ignored."""
     flags = "\x1f".join([*os.environ.get("RUSTFLAGS", "").split(), flag])
     # Build scripts and macros are instrumented too.
-    variables = [f"CARGO_ENCODED_RUSTFLAGS={flags}", f"LLVM_PROFILE_FILE={os.devnull}"]
-    cargo = ["cargo", "build", "--locked", f"--profile={SHIPPED_PROFILE}", f"--target-dir={target}"]
-    run_command(["env", *variables, *cargo, *select_binaries(binaries)], cwd=ROOT)
+    variables = [*variables, f"CARGO_ENCODED_RUSTFLAGS={flags}", f"LLVM_PROFILE_FILE={os.devnull}"]
+    run_cargo([f"--target-dir={target}", *select_binaries(binaries)], variables)
 
 
 def record_profile(tool: Path) -> None:
@@ -48,7 +47,8 @@ def record_profile(tool: Path) -> None:
 
 def build_optimised_binary(training_programs: Sequence[str]) -> None:
     tool = find_profile_tool()
-    build_with_flag("-Cprofile-generate", INSTRUMENTED_TARGET, training_programs)
+    # Without Git, the binary does not contain its commit. A commit that changes no code then keeps the profile.
+    build_with_flag("-Cprofile-generate", INSTRUMENTED_TARGET, training_programs, [f"GIT_DIR={os.devnull}"])
 
     if not PROFILE.exists() or PROFILE.stat().st_mtime < (INSTRUMENTED_PROGRAMS / "diwan").stat().st_mtime:
         record_profile(tool)
