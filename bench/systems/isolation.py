@@ -2,6 +2,7 @@
 
 import subprocess
 import time
+from collections.abc import Callable
 from functools import partial
 
 from runner.benchmark import P50_US, P99_US, Benchmark, Run
@@ -26,6 +27,7 @@ LOADS = {
     "Flood": [*MESSAGES, "--topic", FLOOD_TOPIC],
     "Replay": [*KEPT_MESSAGES, "--replay"],
 }
+MESSAGE_RATE = {"# messages/s": Figure("messages", "/s")}
 
 
 def find_leader(node: Node, group: str) -> str:
@@ -37,32 +39,50 @@ def sum_terms(node: Node) -> int:
     return sum(node.get(f"/raft/{group}")["term"] for group in ("tx", "mq"))
 
 
-def measure_transactions(run: Run, node: Node, load: list[str]) -> Figures:
+def queue_command(run: Run, node: Node, load: list[str]) -> list[str]:
     queue_options = options(broker=f"{find_leader(node, 'mq')}:10911", pid=node.pid, seconds=run.seconds + 1)
-    transaction_options = options(tc=f"{find_leader(node, 'tx')}:8091", rate=200, in_flight=64, warmup=0, seconds=run.seconds)
-    terms_before = sum_terms(node)
+    return [str(run.program("mqload")), *queue_options, *load]
 
-    with subprocess.Popen([run.program("mqload"), *queue_options, *load] if load else ["true"], stdout=subprocess.PIPE, text=True) as queue:
-        record = parse_records(output_of(run.program("txload"), *transaction_options))[0]
-        report = queue.communicate()[0]
 
+def settle(run: Run, node: Node, load: list[str]) -> None:
     if FLOOD_TOPIC in load:
         http_request(node.admin, "DELETE", f"/mq/v1/topics/{FLOOD_TOPIC}")
     time.sleep(run.size(SETTLE_S, quick=0))
 
+
+def measure_transactions(run: Run, node: Node, load: list[str]) -> Figures:
+    transaction_options = options(tc=f"{find_leader(node, 'tx')}:8091", rate=200, in_flight=64, warmup=0, seconds=run.seconds)
+    terms_before = sum_terms(node)
+
+    with subprocess.Popen(queue_command(run, node, load) if load else ["true"], stdout=subprocess.PIPE, text=True) as queue:
+        record = parse_records(output_of(run.program("txload"), *transaction_options))[0]
+        report = queue.communicate()[0]
+    settle(run, node, load)
+
     figures = select(record, "Transactions", p50_us=P50_US, p99_us=P99_US)
     if load:
-        figures |= parse_text(report, "Queue", {"# messages/s": Figure("messages", "/s")})
+        figures |= parse_text(report, "Queue", MESSAGE_RATE)
     return figures | {Figure("Elections", "count"): sum_terms(node) - terms_before}
 
 
-def compare_loads(run: Run, title: str, node: Node) -> None:
-    run.compare(title, {name: partial(measure_transactions, run, node, load) for name, load in LOADS.items()})
+def measure_yielding(run: Run, node: Node, load: list[str]) -> Figures:
+    """Also measures the rate that an unlimited load has when the queue does not yield."""
+    figures = measure_transactions(run, node, load)
+    if not load or "--rate" in load:
+        return figures
+
+    report = output_of(*queue_command(run, node, load))
+    settle(run, node, load)
+    return figures | parse_text(report, "Queue without transactions", MESSAGE_RATE)
+
+
+def compare_loads(run: Run, title: str, node: Node, measure_load: Callable[[Run, Node, list[str]], Figures] = measure_transactions) -> None:
+    run.compare(title, {name: partial(measure_load, run, node, load) for name, load in LOADS.items()})
 
 
 def measure(run: Run) -> None:
     with run.scope():
-        compare_loads(run, "One node", run.start_node(["tx", "mq"]))
+        compare_loads(run, "One node", run.start_node(["tx", "mq"]), measure_yielding)
 
     with run.scope():
         device = run.directory()
