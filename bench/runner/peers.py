@@ -37,6 +37,6 @@ def install_wheel(name: str, version: str) -> None:
 
 
 def find_program(wheel: str, name: str) -> Path:
-    """Returns a native program in a wheel. The wheel's own command is a Python script that only starts it."""
-    files = (PEERS / wheel / "lib").rglob(name)
-    return next(file for file in files if file.is_file())
+    """Returns a native program in a wheel. The wheel's own command has the same name, but is a small script."""
+    files = (file for file in (PEERS / wheel / "lib").rglob(name) if file.is_file())
+    return max(files, key=lambda file: file.stat().st_size)
