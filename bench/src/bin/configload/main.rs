@@ -66,7 +66,7 @@ const NOT_REGISTERED: [i32; 2] = [301, -401];
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct NacosMessage {
-    result_code: u32,
+    result_code: i32,
     error_code: i32,
     // r-nacos sends null for absent fields.
     request_id: Option<String>,
