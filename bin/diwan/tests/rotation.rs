@@ -6,6 +6,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
+use std::time::Instant;
 
 use diwan::job::{Executor, Handler, Run};
 use diwan_testkit::{
@@ -241,6 +242,30 @@ fn a_second_queue_key_replaces_the_first_without_a_failed_send() {
         assert_eq!(send_with_new_key(), response::SUCCESS);
         send_with_old_key() == response::NO_PERMISSION
     });
+}
+
+#[test]
+fn a_restarted_queue_knows_its_keys_from_the_first_request() {
+    let root = tempfile::tempdir().unwrap();
+    let mut node = start_node(root.path(), &["mq", "config"], "mq.login = true");
+    node.cli_ok(&["mq", "topic", "put", "orders"]);
+    let secret = node.cli_ok(&["mq", "key", "put", "shop", "send:orders"]);
+
+    node.kill();
+    let broker = (node.host.clone(), 10911);
+    let code = std::thread::scope(|scope| {
+        let sender = scope.spawn(|| {
+            // A pause between the attempts would miss the moment after the port opens.
+            let deadline = Instant::now() + wait_timeout();
+            let attempts = std::iter::repeat_with(|| TcpStream::connect(&broker));
+            let mut attempts = attempts.take_while(|_| Instant::now() < deadline);
+            let mut client = Client(attempts.find_map(Result::ok).unwrap());
+            send_message(&mut client, "shop", &secret)
+        });
+        node.restart();
+        sender.join().unwrap()
+    });
+    assert_ne!(code, response::NO_PERMISSION);
 }
 
 /// Connects to the registry and registers the instance `key`, signed with that key. Returns the

@@ -1,5 +1,6 @@
 //! The message queue role: its settings, its listeners and the Raft groups that store the messages.
 
+mod access_keys;
 mod federation;
 mod metrics;
 
@@ -10,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use diwan_core_auth::Authenticator;
 use diwan_core_metrics::Readings;
 use diwan_core_net::{ClientAuth, Pem, ServerTls};
 use diwan_service_role::secrets::read_password_file;
@@ -274,10 +274,6 @@ impl Role for QueueRole {
                 return Err(ConfigError(message).into());
             }
 
-            if self.table.login {
-                diwan_core_cold::spawn(sync_access_keys(node.users.clone(), self.users.clone()));
-            }
-
             let caller = node.cluster.caller(MEMBERS_CLASS, MEMBERS_TIMEOUT);
             let routing = Arc::new(ConsumerRouting::new(node.routing.clone(), caller));
             let mut started_logs = Vec::new();
@@ -297,6 +293,9 @@ impl Role for QueueRole {
                 );
             }
 
+            if self.table.login {
+                access_keys::load(&node.users, &self.users).await;
+            }
             node.until_routing_loaded().await;
             self.listen(&node, &started_logs)?;
 
@@ -446,21 +445,6 @@ impl QueueRole {
 
         tracing::info!(name_server = %table.name_server, broker = %table.broker, grpc = %table.grpc, "message queue listening");
         Ok(())
-    }
-}
-
-/// Copies the access keys from the user store to the queue whenever they change.
-async fn sync_access_keys(authenticator: Authenticator, keys: Users) {
-    let store = authenticator.store().await;
-    loop {
-        let users = store.users();
-        if let Err(why) = keys.set_runtime_keys(users.queue_keys()) {
-            tracing::error!(
-                why = why.to_string(),
-                "the new access keys are invalid; keeping the previous ones"
-            );
-        }
-        store.changed(&users).await;
     }
 }
 
