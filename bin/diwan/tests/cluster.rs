@@ -131,6 +131,10 @@ fn check_node_is_added(member: &Node, joining: &Node) {
 fn check_node_is_removed(member: &Node, leaving: &Node, lost: &str) {
     member.cli_ok(&["cluster", "remove", &leaving.id]);
     assert_eq!(leaving.cli(&["backup", "-"]).0, 1);
+    eventually_value(
+        || leaving.cli(&["cluster", "remove", &leaving.id]),
+        |(code, output, _)| *code == 1 && output.contains("this node has left the group"),
+    );
 
     let (code, out, _) = member.cli(&["cluster", "add", lost, "--wait", "0"]);
     assert!(code == 1 && out.contains("not connected"), "{out}");

@@ -99,6 +99,9 @@ fn a_node_that_is_missing_from_one_group_is_not_ready() {
     });
     second.wait_for_text("GET /cluster", "the groups have different members");
 
+    let (code, output, _) = second.cli(&["cluster", "add", &second.id]);
+    assert!(code == 1 && output.contains("skipped groups"), "{output}");
+
     first.cli_ok(&["cluster", "add", &second.id]);
     second.wait_for_ready();
 }

@@ -210,11 +210,17 @@ fn stopped_standby_is_reported_and_does_not_stop_writes() {
         assert!(code == 1 && output.contains(cause), "{output}");
     }
 
+    // A group that lacks the old standby must not make its successor a voter.
+    let removal = format!("POST /raft/config/remove-learners?peers={}", standby.id);
+    member.wait_for_ok(&removal, "");
+
     let successor = start_empty_node(root.path(), &free_host(), ROLES);
     member.cli_ok(&["cluster", "replace", &standby.id, &successor.id]);
     let status = wait_for_healthy_standbys(member, 1);
     assert_eq!(status["standbys"][0]["node"], successor.id);
-    assert_eq!(status["groups"][0]["voters"], json!([member.id]));
+    for group in status["groups"].as_array().unwrap() {
+        assert_eq!(group["voters"], json!([member.id]), "{group}");
+    }
 
     member.cli_ok(&["cluster", "remove", &successor.id]);
     wait_for_healthy_standbys(member, 0);

@@ -31,6 +31,8 @@ enum GroupChangeError {
          replace those that are unreachable or cannot write"
     )]
     NoMajority,
+    #[error("this node has left the group; repeat the command on a member")]
+    Left,
     #[error("{0} is a voter; remove it before you add it as a standby")]
     AlreadyVoter(PeerId),
     #[error("{0} is unreachable: {1}")]
@@ -84,7 +86,6 @@ pub(crate) async fn apply_membership_change(
     let mut last_progress = Instant::now();
     let wait = query.wait_ms.map_or(START_TIMEOUT, Duration::from_millis);
     let mut rows = Vec::new();
-    let mut done = true;
     let (groups, skipped_groups) = voters_by_group(node).await;
     if groups.is_empty() {
         return Err(NO_MEMBER);
@@ -109,6 +110,7 @@ pub(crate) async fn apply_membership_change(
 
     // Probe the members directly, because leaders take a moment to notice that a node is down.
     let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
+    let change = &change.for_cluster(&members, &standbys);
     let reports = probe_nodes(node, members, REQUEST_TIMEOUT).await;
     // Do not remove the member that may have the last intact copy of the data, unless the operator
     // accepts the loss.
@@ -131,6 +133,7 @@ pub(crate) async fn apply_membership_change(
             MembershipChange::Replace(old, _) if replaces_non_member => {
                 Err(GroupChangeError::NotAMember(old.clone()))
             }
+            _ if has_left(node, monitor, group).await => Err(GroupChangeError::Left),
             _ => {
                 let wait = wait.saturating_sub(last_progress.elapsed());
                 change_group(node, group, change, &failed_members, wait).await
@@ -142,7 +145,6 @@ pub(crate) async fn apply_membership_change(
             last_progress = Instant::now();
         }
 
-        done &= result.is_ok();
         let error = result.as_ref().err().map(ToString::to_string);
         let (changed, voters) = result.unwrap_or_else(|_| (false, current_voters.clone()));
         rows.push(GroupChange {
@@ -153,9 +155,13 @@ pub(crate) async fn apply_membership_change(
         });
     }
 
+    // No member may have started a skipped group yet. It then inherits the changed members.
+    let led_elsewhere = monitor.logs_led_elsewhere();
+    let misses_group = skipped_groups.iter().any(|it| led_elsewhere.contains(it));
+
     let mut notes = Vec::new();
     match change {
-        MembershipChange::Remove(peer) if !is_member(peer) => {
+        MembershipChange::Remove(peer) if !is_member(peer) && !misses_group => {
             notes.push(format!("{peer} is not a member of the cluster"));
         }
         _ if !skipped_groups.is_empty() => notes.push(format!(
@@ -168,10 +174,23 @@ pub(crate) async fn apply_membership_change(
     notes.extend(warnings_after_change(monitor, change, &rows, has_damage).await);
 
     Ok(MembershipResult {
-        done,
+        done: !misses_group && rows.iter().all(|row| row.error.is_none()),
         groups: rows,
         note: (!notes.is_empty()).then(|| notes.join("\n")),
         takeover: None,
+    })
+}
+
+/// Returns whether this node has been removed from `group`, and so will learn of no further leader.
+async fn has_left(node: &NodeHandle, monitor: &Monitor, group: &str) -> bool {
+    let name = group.to_owned();
+    let status = node.of(group).query(move |node| node.status(&name)).await;
+    let own_name = monitor.own_report().name;
+
+    status.flatten().is_some_and(|status| {
+        let configuration = status.configuration;
+        let mut members = configuration.peers.iter().chain(&configuration.learners);
+        status.leader.is_none() && members.all(|member| member.to_string() != own_name)
     })
 }
 

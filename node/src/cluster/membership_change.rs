@@ -1,5 +1,7 @@
 //! A requested change of the members, and the Raft operations that it needs in a group.
 
+use std::collections::BTreeSet;
+
 use diwan_storage_raft::PeerId;
 use diwan_wire_admin::cluster::MembershipQuery;
 
@@ -27,12 +29,13 @@ pub(crate) enum ParseChangeError {
 }
 
 /// A change to the members of all groups.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MembershipChange {
     Add(PeerId),
     AddStandby(PeerId),
     Remove(PeerId),
     Replace(PeerId, PeerId),
+    ReplaceStandby(PeerId, PeerId),
 }
 
 impl MembershipChange {
@@ -61,12 +64,26 @@ impl MembershipChange {
         }
     }
 
+    /// Recognises the replacement of a standby from the members of all groups. A group that lists
+    /// neither node cannot tell it from the replacement of a voter.
+    pub(super) fn for_cluster(&self, voters: &BTreeSet<&String>, standbys: &[PeerId]) -> Self {
+        match self {
+            Self::Replace(old, new)
+                if !voters.contains(&old.to_string())
+                    && (standbys.contains(old) || standbys.contains(new)) =>
+            {
+                Self::ReplaceStandby(old.clone(), new.clone())
+            }
+            _ => self.clone(),
+        }
+    }
+
     /// Returns the node that is removed and the node that is added.
     pub(super) fn removed_and_added(&self) -> (Option<&PeerId>, Option<&PeerId>) {
         match self {
             Self::Add(new) | Self::AddStandby(new) => (None, Some(new)),
             Self::Remove(old) => (Some(old), None),
-            Self::Replace(old, new) => (Some(old), Some(new)),
+            Self::Replace(old, new) | Self::ReplaceStandby(old, new) => (Some(old), Some(new)),
         }
     }
 
@@ -75,7 +92,7 @@ impl MembershipChange {
         let is_voter = |peer: &PeerId| voters.contains(&peer.to_string());
         match self {
             Self::Add(peer) => (!is_voter(peer)).then(|| Operation::AddPeer(peer.clone())),
-            Self::AddStandby(_) => None,
+            Self::AddStandby(_) | Self::ReplaceStandby(..) => None,
             Self::Remove(peer) => is_voter(peer).then(|| Operation::RemovePeer(peer.clone())),
             Self::Replace(old, new) => (is_voter(old) || !is_voter(new)).then(|| {
                 let others = voters
@@ -96,7 +113,7 @@ impl MembershipChange {
         let is_standby = |peer: &PeerId| standbys.contains(&peer.to_string());
         let concerns_standbys = match self {
             Self::Add(_) => false,
-            Self::AddStandby(_) => true,
+            Self::AddStandby(_) | Self::ReplaceStandby(..) => true,
             Self::Remove(old) => is_standby(old),
             // The second condition recognises a repetition.
             Self::Replace(old, new) => {

@@ -109,7 +109,7 @@ pub(crate) async fn collect_cluster_status(
             .any(|log| rows.iter().all(|row| row.group != *log));
     if memberships.len() > 1 || is_partial_member {
         problems.push(
-            "the groups have different members; repeat the last `diwan cluster add`, `diwan cluster remove` or `diwan cluster switchover`".to_owned(),
+            "the groups have different members; repeat the last `diwan cluster add`, `diwan cluster remove`, `diwan cluster replace` or `diwan cluster switchover`".to_owned(),
         );
     }
 
