@@ -12,9 +12,9 @@ from testkit import free_port, free_ports
 from .node import time_start_ms
 from .tx_at import compare_at
 
-METHOD = """Compared with Seata 2.0.0. Each transaction is an empty begin and commit. Diwan responds once the transaction is finished
-and on disk, and Seata's file store responds before either. The *null* server responds immediately, so it shows the limit of the
-Java client, which shares the cores with the server."""
+METHOD = """Compared with Seata 2.0.0. Except in AT mode, each transaction is an empty begin and commit. Diwan responds once the
+transaction is finished and on disk, and Seata's file store responds before either. The *null* server responds immediately, so it
+shows the limit of the Java client, which shares the cores with the server."""
 
 FILE_STORE = "Seata, file store"
 RAFT_STORE = "Seata, Raft store"

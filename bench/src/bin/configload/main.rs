@@ -59,7 +59,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 const INSTANCE: &str = "InstanceRequest";
 const GROUP: &str = "DEFAULT_GROUP";
-/// The error codes of requests that arrive before the server has processed the connection's setup.
+/// The codes of requests that arrive before the server has processed the connection's setup.
 const NOT_REGISTERED: [i32; 2] = [301, -401];
 
 /// The fields that a listener reads from responses and pushes.
@@ -105,9 +105,10 @@ async fn call_until(
     while Instant::now() < deadline {
         let response =
             call_and_parse(&mut connection, class, &bodies[count % bodies.len()]).await?;
+        let codes = [response.error_code, response.result_code];
         if response.result_code == 200 {
             count += 1;
-        } else if count > 0 || !NOT_REGISTERED.contains(&response.error_code) {
+        } else if count > 0 || !codes.iter().any(|code| NOT_REGISTERED.contains(code)) {
             return Err(format!("{response:?}").into());
         }
     }
