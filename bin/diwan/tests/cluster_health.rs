@@ -107,6 +107,19 @@ fn a_node_that_is_missing_from_one_group_is_not_ready() {
 }
 
 #[test]
+fn a_new_cluster_is_ready_only_once_its_ports_are_open() {
+    // The groups elect their leaders in a random order.
+    for _ in 0..4 {
+        let root = tempfile::tempdir().unwrap();
+        let cluster = Cluster::start(root.path(), 3, |_| queue_node());
+        for node in cluster.iter() {
+            node.wait_for_ok("GET /readyz", "");
+            TcpStream::connect((&*node.host, 9876)).unwrap();
+        }
+    }
+}
+
+#[test]
 fn a_topic_has_the_same_queues_on_any_number_of_nodes() {
     for (retry_brokers, expected) in [(0, vec![4]), (2, vec![4, 4, 4])] {
         let root = tempfile::tempdir().unwrap();

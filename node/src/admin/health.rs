@@ -121,6 +121,7 @@ fn unready_groups_and_roles(
         is_member && has_started
             || awaits_reports
             || led_elsewhere.contains(&group.name)
+            || admin.monitor.is_joining(&group.name)
             || !newer_logs.contains(&&*group.name)
     };
 

@@ -31,6 +31,16 @@ pub(super) fn is_member(own: &HealthReport, log: &str) -> bool {
     log.is_some_and(|log| log.last_index > 0 && log.members.contains(&own.name))
 }
 
+/// Returns whether another member has responded, and does not run `log`.
+pub(super) fn is_lacked_by_member(own: &HealthReport, peers: &Peers, log: &str) -> bool {
+    let members = own.other_members();
+    let mut members = members.iter().filter_map(|member| peers.get(member));
+    members.any(|peer| match &peer.report {
+        Some(report) => !report.logs.contains_key(log),
+        None => peer.responded_at.is_some(),
+    })
+}
+
 /// Returns whether this node has applied the entries that the other members report as committed.
 /// A member that has lost its disk is listed from the first entry on, long before it has the data.
 pub(super) fn has_caught_up(own: &HealthReport, peers: &Peers, log: &str) -> bool {

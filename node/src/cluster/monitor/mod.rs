@@ -200,6 +200,13 @@ impl Monitor {
         }
     }
 
+    /// Returns whether this node is still joining `log`, and expects a leader for it.
+    pub(crate) fn is_joining(&self, log: &str) -> bool {
+        let is_unjoined = self.unjoined_logs.borrow().contains(log);
+        let state = self.state();
+        is_unjoined && !joining::is_lacked_by_member(&state.own, &state.peers, log)
+    }
+
     pub(crate) fn own_report(&self) -> HealthReport {
         let now_ms = self.clock.now_ms();
         let state = self.state();
