@@ -108,14 +108,12 @@ fn a_node_that_is_missing_from_one_group_is_not_ready() {
 
 #[test]
 fn a_new_cluster_is_ready_only_once_its_ports_are_open() {
-    // The groups elect their leaders in a random order.
-    for _ in 0..4 {
-        let root = tempfile::tempdir().unwrap();
-        let cluster = Cluster::start(root.path(), 3, |_| queue_node());
-        for node in cluster.iter() {
-            node.wait_for_ok("GET /readyz", "");
-            TcpStream::connect((&*node.host, 9876)).unwrap();
-        }
+    // With many logs, one of them is likely to elect its leader well after the system group.
+    let root = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(root.path(), 3, |_| queue_node().env("DIWAN__MQ__LOGS", 8));
+    for node in cluster.iter() {
+        node.wait_for_ok("GET /readyz", "");
+        TcpStream::connect((&*node.host, 9876)).unwrap();
     }
 }
 
