@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use diwan_testkit::{Node, Signal, decode_output, eventually_value, free_host};
 
-use crate::support::{diwan, start_on_host, start_on_host_at, start_on_host_with};
+use crate::support::{diwan, node_builder, start_on_host, start_on_host_at, start_on_host_with};
 
 /// Path of a configuration, which can be written through any member.
 pub(crate) const ITEM: &str = "/config/v1/items/public/DEFAULT_GROUP/limit";
@@ -15,7 +15,11 @@ pub(crate) const ITEM: &str = "/config/v1/items/public/DEFAULT_GROUP/limit";
 #[test]
 fn nodes_can_be_added_replaced_and_removed() {
     let root = tempfile::tempdir().unwrap();
-    let first = start_on_host(root.path(), &free_host(), &[]);
+    let start = |host: &str, arguments: &[&str]| {
+        let builder = node_builder().stable_leader().args(arguments);
+        builder.start_on_host(&root.path().join(host), host)
+    };
+    let first = start(&free_host(), &[]);
     first.wait_for_roles();
     assert!(
         first
@@ -25,7 +29,7 @@ fn nodes_can_be_added_replaced_and_removed() {
     first.wait_for_ok("PUT /meta/owner", "Ann");
 
     // Grow to three nodes.
-    let join = |host: &str| start_on_host(root.path(), host, &["--join"]);
+    let join = |host: &str| start(host, &["--join"]);
     let mut others = [join(&free_host()), join(&free_host())];
     for other in &others {
         check_node_is_added(&first, other);
