@@ -257,10 +257,10 @@ fn a_restarted_queue_knows_its_keys_from_the_first_request() {
         let sender = scope.spawn(|| {
             // A pause between the attempts would miss the moment after the port opens.
             let deadline = Instant::now() + wait_timeout();
-            let attempts = std::iter::repeat_with(|| TcpStream::connect(&broker));
-            let mut attempts = attempts.take_while(|_| Instant::now() < deadline);
-            let mut client = Client(attempts.find_map(Result::ok).unwrap());
-            send_message(&mut client, "shop", &secret)
+            let stream = std::iter::repeat_with(|| TcpStream::connect(&broker))
+                .take_while(|_| Instant::now() < deadline)
+                .find_map(Result::ok);
+            send_message(&mut Client(stream.unwrap()), "shop", &secret)
         });
         node.restart();
         sender.join().unwrap()

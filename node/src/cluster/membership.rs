@@ -155,7 +155,7 @@ pub(crate) async fn apply_membership_change(
         });
     }
 
-    // No member may have started a skipped group yet. It then inherits the changed members.
+    // A skipped group that no member has started will inherit the changed members.
     let led_elsewhere = monitor.logs_led_elsewhere();
     let misses_group = skipped_groups.iter().any(|it| led_elsewhere.contains(it));
 

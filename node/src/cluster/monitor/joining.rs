@@ -33,12 +33,13 @@ pub(super) fn is_member(own: &HealthReport, log: &str) -> bool {
 
 /// Returns whether another member has responded, and does not run `log`.
 pub(super) fn is_lacked_by_member(own: &HealthReport, peers: &Peers, log: &str) -> bool {
-    let members = own.other_members();
-    let mut members = members.iter().filter_map(|member| peers.get(member));
-    members.any(|peer| match &peer.report {
-        Some(report) => !report.logs.contains_key(log),
-        None => peer.responded_at.is_some(),
-    })
+    own.other_members()
+        .iter()
+        .filter_map(|member| peers.get(member))
+        .any(|peer| match &peer.report {
+            Some(report) => !report.logs.contains_key(log),
+            None => peer.responded_at.is_some(),
+        })
 }
 
 /// Returns whether this node has applied the entries that the other members report as committed.

@@ -12,7 +12,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Copies the keys now and whenever they change. Waits briefly for the first copy, so that a
 /// restarted node does not reject a valid key.
-pub(super) async fn load(authenticator: &Authenticator, keys: &Users) {
+pub(super) async fn start_copying(authenticator: &Authenticator, keys: &Users) {
     let (on_loaded, loaded) = oneshot::channel();
     diwan_core_cold::spawn(copy_changes(authenticator.clone(), keys.clone(), on_loaded));
     let _ = tokio::time::timeout(LOAD_TIMEOUT, loaded).await;

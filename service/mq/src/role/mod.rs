@@ -294,7 +294,7 @@ impl Role for QueueRole {
             }
 
             if self.table.login {
-                access_keys::load(&node.users, &self.users).await;
+                access_keys::start_copying(&node.users, &self.users).await;
             }
             node.until_routing_loaded().await;
             self.listen(&node, &started_logs)?;
