@@ -37,7 +37,10 @@ const ROUNDS: usize = 3;
 /// Makes one guarded call without reading the clock. The simulated time advances by one microsecond
 /// per call.
 fn guarded(resource: &Resource, now_ns: &mut u64) {
-    let call = Call { is_inbound: false, ..Call::default() };
+    let call = Call {
+        is_inbound: false,
+        ..Call::default()
+    };
     let mut entry = Entry::default();
     *now_ns += 1_000;
     if black_box(resource.check(&call, &mut entry, *now_ns)) == Decision::Pass {
@@ -66,13 +69,21 @@ fn time(threads: usize, calls: u64, one: &(dyn Fn() -> Box<dyn FnMut() + Send> +
                 })
             })
             .collect();
-        threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap())
+            .collect::<Vec<_>>()
     });
     spent.iter().sum::<f64>() / spent.len() as f64
 }
 
 /// A case's name, number of threads, calls per thread, and a factory for the call to measure.
-type Case<'a> = (&'a str, usize, u64, Box<dyn Fn() -> Box<dyn FnMut() + Send> + Sync>);
+type Case<'a> = (
+    &'a str,
+    usize,
+    u64,
+    Box<dyn Fn() -> Box<dyn FnMut() + Send> + Sync>,
+);
 
 /// Compares the time of a guarded call with that of three other crates, and then measures the
 /// guard's allocations and its memory per resource.
@@ -94,7 +105,9 @@ fn main() {
     };
 
     // Set up the other crates with limits that are never reached.
-    let governor = Arc::new(governor::RateLimiter::direct(governor::Quota::per_second(NonZeroU32::MAX)));
+    let governor = Arc::new(governor::RateLimiter::direct(governor::Quota::per_second(
+        NonZeroU32::MAX,
+    )));
     let breaker = failsafe::Config::new().build();
     sentinel_core::init_default().unwrap();
     sentinel_core::flow::load_rules(vec![Arc::new(sentinel_core::flow::Rule {
@@ -103,27 +116,61 @@ fn main() {
         ..Default::default()
     })]);
     let cases: Vec<Case<'_>> = vec![
-        ("diwan: limit, breaker, statistics", 1, CALLS, Box::new(of("r"))),
-        ("diwan: with rules, two threads", 2, CALLS, Box::new(of("r"))),
+        (
+            "diwan: limit, breaker, statistics",
+            1,
+            CALLS,
+            Box::new(of("r")),
+        ),
+        (
+            "diwan: with rules, two threads",
+            2,
+            CALLS,
+            Box::new(of("r")),
+        ),
         ("diwan: no rules", 1, CALLS, Box::new(of("free"))),
-        ("governor: limit", 1, CALLS, Box::new(move || {
-            let governor = governor.clone();
-            Box::new(move || drop(black_box(governor.check())))
-        })),
-        ("failsafe: breaker", 1, CALLS, Box::new(move || {
-            let breaker = breaker.clone();
-            Box::new(move || drop(black_box(breaker.call(|| Ok::<(), ()>(())))))
-        })),
-        ("sentinel-core: limit", 1, CALLS / 10, Box::new(|| Box::new(|| {
-            if let Ok(entry) = sentinel_core::EntryBuilder::new("r".into()).build() {
-                entry.exit();
-            }
-        }))),
-        ("sentinel-core: limit, two threads", 2, CALLS / 10, Box::new(|| Box::new(|| {
-            if let Ok(entry) = sentinel_core::EntryBuilder::new("r".into()).build() {
-                entry.exit();
-            }
-        }))),
+        (
+            "governor: limit",
+            1,
+            CALLS,
+            Box::new(move || {
+                let governor = governor.clone();
+                Box::new(move || drop(black_box(governor.check())))
+            }),
+        ),
+        (
+            "failsafe: breaker",
+            1,
+            CALLS,
+            Box::new(move || {
+                let breaker = breaker.clone();
+                Box::new(move || drop(black_box(breaker.call(|| Ok::<(), ()>(())))))
+            }),
+        ),
+        (
+            "sentinel-core: limit",
+            1,
+            CALLS / 10,
+            Box::new(|| {
+                Box::new(|| {
+                    if let Ok(entry) = sentinel_core::EntryBuilder::new("r".into()).build() {
+                        entry.exit();
+                    }
+                })
+            }),
+        ),
+        (
+            "sentinel-core: limit, two threads",
+            2,
+            CALLS / 10,
+            Box::new(|| {
+                Box::new(|| {
+                    if let Ok(entry) = sentinel_core::EntryBuilder::new("r".into()).build() {
+                        entry.exit();
+                    }
+                })
+            }),
+        ),
     ];
 
     // The cases alternate, so that a slow period of the host affects all of them.
@@ -135,7 +182,12 @@ fn main() {
     }
     for ((name, ..), mut times) in cases.iter().zip(found) {
         times.sort_by(f64::total_cmp);
-        println!("{name:40} {:8.1} ns (from {:.1} to {:.1})", times[ROUNDS / 2], times[0], times[ROUNDS - 1]);
+        println!(
+            "{name:40} {:8.1} ns (from {:.1} to {:.1})",
+            times[ROUNDS / 2],
+            times[0],
+            times[ROUNDS - 1]
+        );
     }
 
     // Count the allocations of calls to a resource that has rules.
@@ -143,12 +195,20 @@ fn main() {
     let before = ALLOCATIONS.load(Relaxed);
     let mut now_ns = 1_800_000_000_000_000_000;
     (0..100_000).for_each(|_| guarded(&resource, &mut now_ns));
-    println!("{:40} {:8}", "allocations in 100,000 calls", ALLOCATIONS.load(Relaxed) - before);
+    println!(
+        "{:40} {:8}",
+        "allocations in 100,000 calls",
+        ALLOCATIONS.load(Relaxed) - before
+    );
 
     // Measure the memory of 100,000 resources that each match both rules.
     let all = r#"{"flow": [{"resource": "x.*", "count": 100, "regex": true}], "degrade": [{"resource": "x.*", "regex": true, "grade": 1, "count": 0.5, "timeWindow": 1}]}"#;
     guard.set_rules(Rules::parse(all).unwrap());
     let before = BYTES.load(Relaxed);
     (0..100_000).for_each(|number| drop(guard.resource(&format!("x{number}"))));
-    println!("{:40} {:8} bytes", "a resource with two rules", (BYTES.load(Relaxed) - before) / 100_000);
+    println!(
+        "{:40} {:8} bytes",
+        "a resource with two rules",
+        (BYTES.load(Relaxed) - before) / 100_000
+    );
 }

@@ -65,7 +65,9 @@ fn main() -> std::io::Result<()> {
         keep_one_in: 0,
         ..Options::new(silent.local_addr()?.to_string(), "bench")
     })?;
-    let provider = SdkTracerProvider::builder().with_batch_exporter(Nowhere).build();
+    let provider = SdkTracerProvider::builder()
+        .with_batch_exporter(Nowhere)
+        .build();
     let tracer = provider.tracer("bench");
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("bench"));
     let by_opentelemetry = tracing::Dispatch::new(tracing_subscriber::registry().with(layer));
@@ -73,7 +75,11 @@ fn main() -> std::io::Result<()> {
     let traced = || tracing::info_span!("book", a = 7, b = 7, c = 7, d = 7).in_scope(|| ());
     let cases: [(&str, &dyn Fn()); 5] = [
         ("diwan: operation", &|| {
-            let work = || ["a", "b", "c", "d"].into_iter().for_each(|key| diwan_app_trace::set(key, 7));
+            let work = || {
+                ["a", "b", "c", "d"]
+                    .into_iter()
+                    .for_each(|key| diwan_app_trace::set(key, 7))
+            };
             BOOK.run_blocking(work, |()| false);
         }),
         ("opentelemetry", &|| {
@@ -83,18 +89,26 @@ fn main() -> std::io::Result<()> {
             }
             span.end();
         }),
-        ("diwan: tracing span", &|| tracing::dispatcher::with_default(&by_diwan, traced)),
-        ("tracing-opentelemetry", &|| tracing::dispatcher::with_default(&by_opentelemetry, traced)),
+        ("diwan: tracing span", &|| {
+            tracing::dispatcher::with_default(&by_diwan, traced)
+        }),
+        ("tracing-opentelemetry", &|| {
+            tracing::dispatcher::with_default(&by_opentelemetry, traced)
+        }),
         ("two clock reads", &|| {
             std::hint::black_box((Instant::now(), Instant::now()));
         }),
     ];
     // The optional arguments are a prefix that selects cases by name, and the number of rounds.
     let wanted = std::env::args().nth(1).unwrap_or_default();
-    let cases = cases.into_iter().filter(|(name, _)| name.starts_with(&wanted));
+    let cases = cases
+        .into_iter()
+        .filter(|(name, _)| name.starts_with(&wanted));
     let cases: Vec<_> = cases.collect();
     let mut found = vec![Vec::new(); cases.len()];
-    let rounds = std::env::args().nth(2).and_then(|rounds| rounds.parse().ok());
+    let rounds = std::env::args()
+        .nth(2)
+        .and_then(|rounds| rounds.parse().ok());
 
     // The cases alternate, so that a slow period of the host affects all of them.
     for _ in 0..rounds.unwrap_or(ROUNDS) {
@@ -104,7 +118,12 @@ fn main() -> std::io::Result<()> {
     }
     for ((name, _), mut times) in cases.iter().zip(found) {
         times.sort_by(f64::total_cmp);
-        println!("{name}: {:.0} ns ({:.0} to {:.0})", times[times.len() / 2], times[0], times[times.len() - 1]);
+        println!(
+            "{name}: {:.0} ns ({:.0} to {:.0})",
+            times[times.len() / 2],
+            times[0],
+            times[times.len() - 1]
+        );
     }
     Ok(())
 }

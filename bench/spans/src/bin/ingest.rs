@@ -27,7 +27,9 @@ const ROUNDS: usize = 7;
 /// Builds the same request as `traceload`.
 fn request(number: u64) -> Bytes {
     let traces = number * TRACES..(number + 1) * TRACES;
-    diwan_load::spans::export_request(traces, 1_700_000_000_000_000_000 + number).encode_to_vec().into()
+    diwan_load::spans::export_request(traces, 1_700_000_000_000_000_000 + number)
+        .encode_to_vec()
+        .into()
 }
 
 /// Returns the CPU time of all threads of this process, in nanoseconds.
@@ -38,11 +40,17 @@ fn cpu_ns() -> f64 {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let rounds = std::env::args().nth(1).and_then(|rounds| rounds.parse().ok()).unwrap_or(ROUNDS);
+    let rounds = std::env::args()
+        .nth(1)
+        .and_then(|rounds| rounds.parse().ok())
+        .unwrap_or(ROUNDS);
     let requests: Vec<Bytes> = (0..REQUESTS * TURNS).map(request).collect();
     let spans = (REQUESTS * TURNS * TRACES * SERVICES.len() as u64) as f64;
     let directory = std::env::temp_dir().join(format!("diwan-ingest-{}", std::process::id()));
-    let retention = Retention { keep: Duration::from_secs(u32::MAX.into()), bytes_max: 1 << 30 };
+    let retention = Retention {
+        keep: Duration::from_secs(u32::MAX.into()),
+        bytes_max: 1 << 30,
+    };
     let mut decoded = Vec::new();
     let mut stored = Vec::new();
     for round in 0..rounds {
@@ -80,7 +88,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for (what, mut each) in [("decoded", decoded), ("decoded, stored and synced", stored)] {
         each.sort_by(f64::total_cmp);
         let ns = each[each.len() / 2];
-        println!("{what}: {ns:.0} ns per span ({:.0} to {:.0}), {:.0} spans/s per core", each[0], each[each.len() - 1], 1e9 / ns);
+        println!(
+            "{what}: {ns:.0} ns per span ({:.0} to {:.0}), {:.0} spans/s per core",
+            each[0],
+            each[each.len() - 1],
+            1e9 / ns
+        );
     }
     Ok(())
 }
