@@ -133,7 +133,7 @@ pub(crate) async fn apply_membership_change(
             MembershipChange::Replace(old, _) if replaces_non_member => {
                 Err(GroupChangeError::NotAMember(old.clone()))
             }
-            _ if has_left(node, monitor, group).await => Err(GroupChangeError::Left),
+            _ if has_left(node, group).await => Err(GroupChangeError::Left),
             _ => {
                 let wait = wait.saturating_sub(last_progress.elapsed());
                 change_group(node, group, change, &failed_members, wait).await
@@ -182,16 +182,18 @@ pub(crate) async fn apply_membership_change(
 }
 
 /// Returns whether this node has been removed from `group`, and so will learn of no further leader.
-async fn has_left(node: &NodeHandle, monitor: &Monitor, group: &str) -> bool {
+async fn has_left(node: &NodeHandle, group: &str) -> bool {
     let name = group.to_owned();
-    let status = node.of(group).query(move |node| node.status(&name)).await;
-    let own_name = monitor.own_report().name;
+    let is_outside = node
+        .of(group)
+        .query(move |node| {
+            node.status(&name).is_some_and(|status| {
+                status.leader.is_none() && !status.configuration.contains(node.id())
+            })
+        })
+        .await;
 
-    status.flatten().is_some_and(|status| {
-        let configuration = status.configuration;
-        let mut members = configuration.peers.iter().chain(&configuration.learners);
-        status.leader.is_none() && members.all(|member| member.to_string() != own_name)
-    })
+    is_outside.unwrap_or(false)
 }
 
 /// Returns the learners of all groups, as this node's logs list them.
