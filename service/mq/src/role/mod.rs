@@ -293,10 +293,12 @@ impl Role for QueueRole {
                 );
             }
 
-            if self.table.login {
-                access_keys::start_copying(&node.users, &self.users).await;
-            }
-            node.until_routing_loaded().await;
+            let keys_loaded = async {
+                if self.table.login {
+                    access_keys::start_copying(&node.users, &self.users).await;
+                }
+            };
+            tokio::join!(keys_loaded, node.until_routing_loaded());
             self.listen(&node, &started_logs)?;
 
             // A paused copy must not attract the clients of the original's name servers.
