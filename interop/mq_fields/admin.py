@@ -36,7 +36,8 @@ def topic_settings(run: Run) -> None:
 
     run.put_topic(6, perm=run.choose("permission", [2, 4]))
     record_topic(run, "after a change")
-    send(run, run.message())
+    # Diwan has stored the message for queue 9, and RocketMQ has not. Only a new queue has the same offset in both.
+    send(run, run.message(), queue_id=5)
 
     run.observe("deletion", run.admin, "deleteTopicInBroker", [run.master()], run.topic)
     cluster = [None] if run.is_client_4 else []
