@@ -4,10 +4,12 @@ import argparse
 import json
 import subprocess
 import tempfile
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
 
-from testkit import eventually, eventually_equal, http_request
+from testkit import TIMEOUT_S, eventually, eventually_equal, http_request
 
 from .deployment import Proxy, paused
 from .servers import GRANTS, MYSQL_PROGRAMS, PASSWORD, Client, Database, create_empty
@@ -368,6 +370,33 @@ def a_locked_table_does_not_block_other_sequences(shop):
         it.client()("INSERT INTO item (owner) VALUES (0)")
 
 
+def a_verification_ends_while_clients_append_rows(shop):
+    with shop([ITEM, ITEMS]) as it, ThreadPoolExecutor() as pool:
+        it.copy()
+        root = it.direct()
+        root("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON")
+        is_verified = threading.Event()
+
+        def append_rows():
+            client = it.direct()
+            while not is_verified.wait(0.005):
+                client("INSERT INTO item (owner) VALUES (0)")
+
+        writers = [pool.submit(append_rows) for _ in range(2)]
+        try:
+            eventually("the table grows", lambda: root("SELECT id FROM item WHERE id > 20 LIMIT 1"))
+            subprocess.run(it.command("verify"), stdout=subprocess.DEVNULL, timeout=TIMEOUT_S, check=True)
+        finally:
+            is_verified.set()
+        for writer in writers:
+            writer.result()
+
+        # A pass that follows the end of the table may end by chance, but only after many more reads.
+        root("SET GLOBAL general_log = OFF")
+        scans = root("SELECT 1 FROM mysql.general_log WHERE argument LIKE 'SELECT %ORDER BY `id` LIMIT %'")
+        assert 3 <= len(scans) <= 30, f"WRONG: the three tables were read in {len(scans)} chunks"
+
+
 CASES = [
     plan_refuses_what_cannot_be_moved,
     plan_lists_the_statements_that_get_worse,
@@ -390,6 +419,7 @@ CASES = [
     an_interrupted_switch_releases_the_clients,
     the_lag_grows_while_a_server_hangs,
     a_locked_table_does_not_block_other_sequences,
+    a_verification_ends_while_clients_append_rows,
 ]
 
 

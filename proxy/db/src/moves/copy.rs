@@ -7,7 +7,7 @@ use diwan_core_clock::unix_ms;
 use tokio::time::Instant;
 
 use super::checkpoint::{Cursor, Pass};
-use super::shard::{ReadMode, Scan, Shard};
+use super::shard::{Chunk, ReadMode, Scan, Shard};
 use super::table::{Key, Table};
 use super::{MoveError, Mover, Side};
 
@@ -49,21 +49,27 @@ impl<S: Shard> Mover<S> {
             Some(_) if side == self.source_side() => cursor.node < table.source_count(side),
             Some(node) => !node.is_shared,
         };
-        let rows = if is_read {
+        let chunk = if is_read {
             self.scan_chunk(table, &cursor).await?
         } else {
-            Some(Vec::new())
+            Some(Chunk {
+                rows: Vec::new(),
+                is_last: true,
+            })
         };
-        let Some(rows) = rows else {
+        let Some(Chunk { rows, is_last }) = chunk else {
             return Ok(());
         };
 
-        cursor.after = rows.last().map(|row| table.key_of(row));
-        if rows.is_empty() {
-            cursor.node += 1;
-            self.scan_rows = FIRST_SCAN_ROWS;
-        } else {
+        if let Some(row) = rows.last() {
+            cursor.after = Some(table.key_of(row));
             self.handle_chunk(&cursor, rows).await?;
+        }
+        // Later rows are in the binary log. Another scan would find more of them for as long as
+        // clients append to the table.
+        if is_last {
+            (cursor.node, cursor.after) = (cursor.node + 1, None);
+            self.scan_rows = FIRST_SCAN_ROWS;
         }
         self.progress.cursor = Some(cursor);
         Ok(())
@@ -92,7 +98,7 @@ impl<S: Shard> Mover<S> {
         &mut self,
         table: &Table,
         cursor: &Cursor,
-    ) -> Result<Option<Vec<Bytes>>, MoveError> {
+    ) -> Result<Option<Chunk>, MoveError> {
         let started = Instant::now();
         // The copy needs locks, because a branch that was prepared before the first log position
         // commits without another event.
@@ -115,14 +121,14 @@ impl<S: Shard> Mover<S> {
         }
 
         match outcome {
-            Ok(rows) => {
-                let bytes = rows.iter().map(Bytes::len).sum::<usize>();
-                let fitting_rows = SCAN_BYTES * rows.len() / bytes.max(1);
+            Ok(chunk) => {
+                let bytes = chunk.rows.iter().map(Bytes::len).sum::<usize>();
+                let fitting_rows = SCAN_BYTES * chunk.rows.len() / bytes.max(1);
                 self.scan_rows = (2 * self.scan_rows)
                     .min(fitting_rows)
                     .min(self.chunk_rows_max() as usize)
                     .clamp(1, SCAN_ROWS_MAX);
-                Ok(Some(rows))
+                Ok(Some(chunk))
             }
             Err(MoveError::Locked) => {
                 if self.scan_rows == 1 {

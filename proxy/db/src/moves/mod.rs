@@ -37,7 +37,9 @@ pub(crate) use mover::Mover;
 pub(crate) use record::{BySide, MoveRecord, MovedTable, Node, Side};
 pub(crate) use shard::Environment;
 #[cfg(test)]
-pub(crate) use shard::{Changes, LogPosition, Physical, ReadMode, Scan, Shard, WatchedTable};
+pub(crate) use shard::{
+    Changes, Chunk, LogPosition, Physical, ReadMode, Scan, Shard, WatchedTable,
+};
 pub(crate) use shards::Shards;
 #[cfg(test)]
 pub(crate) use table::{Column, Key, Table, ValueKind};

@@ -60,6 +60,13 @@ pub(crate) struct Scan<'a> {
     pub(crate) mode: ReadMode,
 }
 
+/// The result of a [`Scan`].
+pub(crate) struct Chunk {
+    pub(crate) rows: Vec<Bytes>,
+    /// Whether the read has reached the end of the table. Only the last chunk can be empty.
+    pub(crate) is_last: bool,
+}
+
 /// A connection to the primary of one shard of one side.
 pub(crate) trait Shard {
     /// Returns the end of the binary log. Fails if the server is no longer writable.
@@ -77,9 +84,8 @@ pub(crate) trait Shard {
     /// Closes the binary log, so that the next read starts at its own position.
     fn close_log(&mut self);
 
-    /// Returns the next rows. The result is empty only at the end of the table.
-    async fn scan(&mut self, table: &Physical<'_>, scan: Scan<'_>)
-    -> Result<Vec<Bytes>, MoveError>;
+    /// Returns the next rows.
+    async fn scan(&mut self, table: &Physical<'_>, scan: Scan<'_>) -> Result<Chunk, MoveError>;
 
     /// Returns the rows whose keys have exactly these bytes.
     async fn read(

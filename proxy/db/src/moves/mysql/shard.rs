@@ -9,7 +9,9 @@ use diwan_wire_mysql::read_text_row;
 use super::primary::{Primary, SideConfig};
 use super::replicas::Replica;
 use super::{LogReader, key_counter, quote_name, text_rows};
-use crate::moves::shard::{Changes, LogPosition, Physical, ReadMode, Scan, Shard, WatchedTable};
+use crate::moves::shard::{
+    Changes, Chunk, LogPosition, Physical, ReadMode, Scan, Shard, WatchedTable,
+};
 use crate::moves::sync::BATCH_KEYS;
 use crate::moves::{MoveError, Side};
 use crate::xa::Branch;
@@ -120,13 +122,11 @@ impl Shard for MysqlShard {
         self.log = None;
     }
 
-    async fn scan(
-        &mut self,
-        table: &Physical<'_>,
-        scan: Scan<'_>,
-    ) -> Result<Vec<Bytes>, MoveError> {
+    async fn scan(&mut self, table: &Physical<'_>, scan: Scan<'_>) -> Result<Chunk, MoveError> {
         let sql = table.scan_statement(&scan, self.primary.is_mariadb);
-        Ok(self.primary.query_limited(&sql, READ_BYTES_MAX).await?.0)
+        let (rows, is_complete) = self.primary.query_limited(&sql, READ_BYTES_MAX).await?;
+        let is_last = is_complete && rows.len() < scan.limit;
+        Ok(Chunk { rows, is_last })
     }
 
     async fn read(

@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 use super::operator::freeze;
 use super::world::{Faults, IDS, Item, SeededBug, Server, State, TABLE, World, decode, encode};
 use crate::moves::{
-    Changes, Environment, Key, LogPosition, MoveError, Physical, ReadMode, Scan, Shard, Side,
-    WatchedTable,
+    Changes, Chunk, Environment, Key, LogPosition, MoveError, Physical, ReadMode, Scan, Shard,
+    Side, WatchedTable,
 };
 
 /// Maximum number of log entries that one read returns.
@@ -172,11 +172,7 @@ impl Shard for Connection {
         self.log_offset = None;
     }
 
-    async fn scan(
-        &mut self,
-        table: &Physical<'_>,
-        scan: Scan<'_>,
-    ) -> Result<Vec<Bytes>, MoveError> {
+    async fn scan(&mut self, table: &Physical<'_>, scan: Scan<'_>) -> Result<Chunk, MoveError> {
         // The index also has the rows that open transactions have inserted.
         let first = scan.after.map_or(0, |key| decode(key)[0] + 1);
         let ids = |server: &Server| {
@@ -191,7 +187,10 @@ impl Shard for Connection {
             ids
         };
         let items = self.select(table, scan.mode, ids).await?;
-        Ok(items.into_iter().map(Item::to_row).collect())
+        Ok(Chunk {
+            is_last: items.len() < scan.limit,
+            rows: items.into_iter().map(Item::to_row).collect(),
+        })
     }
 
     async fn read(
