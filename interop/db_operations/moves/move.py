@@ -90,7 +90,8 @@ class Command:
             output, errors = self.process.communicate(timeout=2 * TIMEOUT_S)
         except subprocess.TimeoutExpired:
             self.process.kill()
-            raise AssertionError(f"WRONG: {self.process.args!r} does not return") from None
+            last_lines = self.process.communicate()[1].splitlines()[-5:]
+            raise AssertionError(f"WRONG: {self.process.args!r} does not return; its last lines are {last_lines}") from None
         return Result(self.process.returncode, output, errors)
 
 

@@ -192,7 +192,11 @@ fn verify(node: &Node, request: &MoveRequest) -> Result<bool, Error> {
             break;
         }
         if poll % POLLS_PER_LINE == 0 {
-            eprintln!("{}", format_progress(&status));
+            let progress = format_progress(&status);
+            match &status.yields_to {
+                Some(cause) => eprintln!("{progress}; waiting for {cause}"),
+                None => eprintln!("{progress}"),
+            }
         }
         std::thread::sleep(POLL_INTERVAL);
         status = post("status")?;
