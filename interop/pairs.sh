@@ -4,7 +4,8 @@
 logs=$(mktemp -d -p "$STEPS_DIR")
 python=python/.venv/bin/python
 # The Java clients run only briefly, so the optimising compiler would cost more time than it saves.
-quick_jvm=(-XX:+UseSerialGC -XX:TieredStopAtLevel=1)
+# With performance data, two JVMs that have the same ID in different namespaces print a warning to stdout.
+quick_jvm=(-XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData)
 export QUICK_JVM=${quick_jvm[*]}
 
 # What sofa-rpc-node cannot express or answers in its own way when it is the server; see README.md.
