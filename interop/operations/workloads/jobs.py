@@ -4,6 +4,7 @@ import contextlib
 import http.server
 import json
 import threading
+import time
 from typing import Any, NamedTuple
 
 from namespaces import ROUTER_IP
@@ -140,7 +141,15 @@ class Jobs(Workload):
         causes: dict[int, str] = {}
         for run_id, cause in triggered + executed:
             first_cause = causes.setdefault(run_id, cause)
-            require(Invariant.INTEGRITY, first_cause == cause, f"the runs for {first_cause} and {cause} both have the ID {run_id}")
+            # A leader that is cut off logs runs while the majority starts others, and a recovery commits them.
+            is_permitted = first_cause == cause or (self._may_be_lost(first_cause) and self._may_be_lost(cause))
+            require(Invariant.INTEGRITY, is_permitted, f"the runs for {first_cause} and {cause} both have the ID {run_id}")
+
+    def _may_be_lost(self, cause: str) -> bool:
+        """Returns whether a run was triggered or due in a period whose writes may be lost."""
+        trigger = self.history.attempted(self.name).get(cause)
+        requested_s = trigger.started_s if trigger else now_s() - time.time() + int(cause) / 1000
+        return self.history.may_be_lost(requested_s, requested_s)
 
     def _durable_runs(self, until_s: float) -> set[int]:
         return {self.run_ids[key] for key in self.history.durable(self.name, until_s)}
