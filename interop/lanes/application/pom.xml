@@ -17,6 +17,10 @@
     <dependency><groupId>com.alibaba.cloud</groupId><artifactId>spring-cloud-starter-alibaba-nacos-config</artifactId></dependency>
     <dependency><groupId>com.alibaba.cloud</groupId><artifactId>spring-cloud-starter-alibaba-nacos-discovery</artifactId></dependency>
     <dependency><groupId>org.apache.dubbo</groupId><artifactId>dubbo</artifactId></dependency>
+    <!-- On Java 25, Dubbo fails to start without these optional JSON libraries. -->
+    <dependency><groupId>com.alibaba</groupId><artifactId>fastjson</artifactId><version>2.0.56</version></dependency>
+    <dependency><groupId>com.google.code.gson</groupId><artifactId>gson</artifactId></dependency>
+    <dependency><groupId>com.fasterxml.jackson.datatype</groupId><artifactId>jackson-datatype-jsr310</artifactId></dependency>
     <dependency><groupId>com.alipay.sofa</groupId><artifactId>sofa-rpc-all</artifactId></dependency>
     <dependency><groupId>com.alipay.sofa</groupId><artifactId>registry-client-all</artifactId></dependency>
   </dependencies>
