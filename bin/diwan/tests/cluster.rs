@@ -5,20 +5,23 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use diwan_testkit::{Node, Signal, decode_output, eventually_value, free_host};
+use diwan_testkit::{Node, NodeBuilder, Signal, decode_output, eventually_value, free_host};
 
 use crate::support::{diwan, node_builder, start_on_host, start_on_host_at, start_on_host_with};
 
 /// Path of a configuration, which can be written through any member.
 pub(crate) const ITEM: &str = "/config/v1/items/public/DEFAULT_GROUP/limit";
 
+/// Starts a node that keeps its leadership on a busy host, so that its changes of members complete.
+fn start_stable_leader(root: &Path, host: &str, arguments: &[&str]) -> Node {
+    let builder = node_builder().stable_leader().args(arguments);
+    builder.start_on_host(&root.join(host), host)
+}
+
 #[test]
 fn nodes_can_be_added_replaced_and_removed() {
     let root = tempfile::tempdir().unwrap();
-    let start = |host: &str, arguments: &[&str]| {
-        let builder = node_builder().stable_leader().args(arguments);
-        builder.start_on_host(&root.path().join(host), host)
-    };
+    let start = |host: &str, arguments: &[&str]| start_stable_leader(root.path(), host, arguments);
     let first = start(&free_host(), &[]);
     first.wait_for_roles();
     assert!(
@@ -285,11 +288,11 @@ fn empty_nodes_with_begin_with_all_wait_for_the_restored_node() {
     let hosts = [(); 3].map(|()| free_host());
     let names = hosts.clone().map(|host| host + ":8701");
 
-    let start = |host: &str| {
-        let mut program = diwan();
-        program.env("DIWAN__RAFT__BEGIN_WITH_ALL", "true");
-        let peers = ["--peers", &names.join(",")];
-        start_on_host_with(program, &root.path().join(host), host, &peers)
+    let start = |builder: NodeBuilder, host: &str| {
+        builder
+            .env("DIWAN__RAFT__BEGIN_WITH_ALL", "true")
+            .args(["--peers", &names.join(",")])
+            .start_on_host(&root.path().join(host), host)
     };
 
     let mut first = start_on_host(root.path(), &hosts[0], &[]);
@@ -302,11 +305,11 @@ fn empty_nodes_with_begin_with_all_wait_for_the_restored_node() {
     restore.args(["restore", &file, "--data"]).arg(&first.data);
     assert_eq!(decode_output(restore.output().unwrap()).0, 0);
 
-    let others = [start(&hosts[1]), start(&hosts[2])];
+    let others = [&hosts[1], &hosts[2]].map(|host| start(node_builder(), host));
     others[0].wait_for_log("cannot connect to a member", 1);
     others.iter().for_each(wait_for_failed_elections);
 
-    let first = start(&hosts[0]);
+    let first = start(node_builder().stable_leader(), &hosts[0]);
     first.wait_for_roles();
     for other in &others {
         assert!(!other.log().contains("role=Leader"), "{}", other.log());
@@ -427,9 +430,15 @@ fn grow_cluster_then_enable_config(root: &Path, first: Node, second: &[&str]) ->
         other.wait_for_ok("GET /readyz", "");
     }
 
-    for (node, arguments) in nodes.iter_mut().zip([&[][..], second, &[]]) {
+    // The others keep the short timeout, so that an election between them would be noticed.
+    let builders = [
+        node_builder().stable_leader(),
+        node_builder().args(second),
+        node_builder(),
+    ];
+    for (node, builder) in nodes.iter_mut().zip(builders) {
         node.stop();
-        *node = start_on_host_at(&node.data, &node.host, arguments);
+        *node = builder.start_on_host(&node.data, &node.host);
         node.wait_for_ok("GET /readyz", "");
     }
     nodes
@@ -438,7 +447,7 @@ fn grow_cluster_then_enable_config(root: &Path, first: Node, second: &[&str]) ->
 #[test]
 fn new_log_inherits_the_cluster_members_regardless_of_start_options() {
     let root = tempfile::tempdir().unwrap();
-    let first = start_on_host(root.path(), &free_host(), &["--no-config"]);
+    let first = start_stable_leader(root.path(), &free_host(), &["--no-config"]);
     let nodes = grow_cluster_then_enable_config(root.path(), first, &["--join"]);
     nodes[0].wait_for_ok(&format!("PUT {ITEM}"), r#"{"content":"one for all"}"#);
     for node in &nodes {
@@ -456,7 +465,7 @@ fn log_that_exists_on_one_node_is_not_bootstrapped_again() {
     first.wait_for_ok(&format!("PUT {ITEM}"), r#"{"content":"from before"}"#);
     first.stop();
 
-    let first = start_on_host_at(&first.data, &first.host, &["--no-config"]);
+    let first = start_stable_leader(root.path(), &first.host, &["--no-config"]);
     let nodes = grow_cluster_then_enable_config(root.path(), first, &[]);
     // The command waits for a leader for longer than the two nodes would need to elect one.
     let status = nodes[1].cli_ok(&["cluster", "status"]);
