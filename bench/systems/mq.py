@@ -134,5 +134,4 @@ def measure(run: Run) -> None:
 BENCHMARK = Benchmark(
     METHOD, measure, ["diwan", "mqload", "mqnull"], ["rocketmq", "rocketmq-server"],
     headline=Headline("Message of 1 KiB", f"1,024 B, 64 in flight: {CPU.name}", [SYNC_FLUSH], NULL_SERVER),
-    rounds_max=3,
 )
