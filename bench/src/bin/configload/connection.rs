@@ -45,6 +45,8 @@ pub(crate) struct Connection {
     unsent: Vec<u8>,
     /// ID of the newest stream.
     stream: u32,
+    /// Whether the newest call still lacks its message. Its trailers can arrive in a later read.
+    is_calling: bool,
     /// Received bytes for which the connection's window has not been raised again.
     window_used: u32,
     /// The incomplete gRPC messages of the session and of the current call.
@@ -65,6 +67,7 @@ impl Connection {
             received: BytesMut::new(),
             unsent: b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
             stream: SESSION_STREAM,
+            is_calling: false,
             window_used: 0,
             partial: Default::default(),
             pushes: VecDeque::new(),
@@ -130,6 +133,7 @@ impl Connection {
 
         // Streams that a client opens have odd IDs.
         self.stream += 2;
+        self.is_calling = true;
         self.queue_frame(HEADERS, END_HEADERS, self.stream, headers);
         self.queue_message(END_STREAM, self.stream, class, json);
 
@@ -184,8 +188,7 @@ impl Connection {
         stream: u32,
         content: &[u8],
     ) -> Result<(), BoxError> {
-        let is_awaited =
-            stream == SESSION_STREAM || stream == self.stream && self.response.is_none();
+        let is_awaited = stream == SESSION_STREAM || stream == self.stream && self.is_calling;
         match kind {
             DATA => self.handle_data(stream, content)?,
             SETTINGS if flags & ACK == 0 => self.queue_frame(SETTINGS, ACK, 0, &[]),
@@ -219,6 +222,7 @@ impl Connection {
             if stream == SESSION_STREAM {
                 self.pushes.push_back(payload);
             } else {
+                self.is_calling = false;
                 self.response = Some(payload);
             }
         }
