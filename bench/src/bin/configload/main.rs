@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 use connection::Connection;
@@ -54,6 +54,8 @@ struct Arguments {
 }
 
 static TOKEN: OnceLock<String> = OnceLock::new();
+/// Limits the clients that are not yet listening. r-nacos resets connections in a larger burst.
+static CONNECTING: Semaphore = Semaphore::const_new(100);
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -149,6 +151,7 @@ async fn run_listener(
     value_sender: mpsc::UnboundedSender<String>,
 ) -> Result<(), BoxError> {
     const LISTEN: &str = "ConfigBatchListenRequest";
+    let permit = CONNECTING.acquire().await?;
     let connection = &mut Connection::open(server, "config").await?;
     let key = key_fields(&data_id);
     let query = format!("{{{key}}}");
@@ -165,6 +168,7 @@ async fn run_listener(
     {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    drop(permit);
     value_sender.send(String::new())?;
 
     loop {
@@ -237,7 +241,7 @@ async fn main() -> Result<(), BoxError> {
     // Each listener reports every value that it receives, and the error that ends it.
     let (value_sender, mut received_values) = mpsc::unbounded_channel();
     let (failure_sender, mut failure) = watch::channel(None);
-    for started in 0..clients {
+    for _ in 0..clients {
         let data_id = data_id.clone();
         let value_sender = value_sender.clone();
         let failure_sender = failure_sender.clone();
@@ -248,11 +252,6 @@ async fn main() -> Result<(), BoxError> {
                 None => error.to_string(),
             }));
         });
-
-        // Connect in batches of 200 instead of all at once.
-        if started % 200 == 199 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
     }
 
     // Round 0 publishes nothing. It waits until every client has reported that it is listening.
