@@ -12,7 +12,7 @@ from functools import partial
 from runner import INTEROP
 from runner.benchmark import CPU, MEMORY, P50_MS, P99_MS, RATE, Benchmark, Headline, Run
 from runner.peers import PEERS, install_crate
-from runner.processes import cpu_s, in_case, options, output_of, parse_records, parse_text, select
+from runner.processes import Record, cpu_s, in_case, options, output_of, parse_records, parse_text, select
 from runner.results import DIWAN, Figure, Figures
 from testkit import Node, free_port, http_request
 
@@ -71,14 +71,17 @@ def measure_calls(run: Run, port: int, pid: int, case: str, *mode: str) -> Figur
     return {in_case(case, CPU): used_s * 1e6 / (figures[in_case(case, RATE)] * run.seconds)} | figures
 
 
+def push_changes(run: Run, *arguments: object) -> list[Record]:
+    """Returns a record for each change. The generator's first line reports the connecting clients, and is omitted."""
+    return parse_records(output_of(run.program("configload"), *arguments))[1:]
+
+
 def measure_native_clients(run: Run, port: int, pid: int) -> Figures:
     figures = measure_calls(run, port, pid, "Read", *options(query_seconds=run.seconds))
     figures |= measure_calls(run, port, pid, "Registration or deregistration", *options(register_seconds=run.seconds))
 
     clients = run.size(1_000, quick=20)
-    report = output_of(run.program("configload"), f"127.0.0.1:{port}", *options(clients=clients, changes=run.seconds, pid=pid))
-    # The first line reports the connecting clients.
-    changes = parse_records(report)[1:]
+    changes = push_changes(run, f"127.0.0.1:{port}", *options(clients=clients, changes=run.seconds, pid=pid))
     return figures | {in_case("Push to 1,000 listeners", CPU): statistics.mean(change["server_cpu_us"] for change in changes) / clients}
 
 
@@ -123,7 +126,7 @@ def time_long_polls_ms(node: Node, count: int) -> float:
 
 
 def measure_crowds(run: Run, node: Node) -> Figures:
-    changes = parse_records(output_of(run.program("configload"), *options(clients=run.size(10_000, quick=50), changes=3)))
+    changes = push_changes(run, *options(clients=run.size(10_000, quick=50), changes=3))
     return {
         Figure("10,000 Nacos listeners", "ms"): statistics.median(change["last_ms"] for change in changes),
         Figure("1,000 long polls of Apollo clients", "ms"): time_long_polls_ms(node, run.size(1_000, quick=20)),
