@@ -60,12 +60,14 @@ static CONNECTING: Semaphore = Semaphore::const_new(100);
 type BoxError = Box<dyn Error + Send + Sync>;
 
 const INSTANCE: &str = "InstanceRequest";
+const QUERY: &str = "ConfigQueryRequest";
 const GROUP: &str = "DEFAULT_GROUP";
-/// The codes of requests that arrive before the server has processed the connection's setup.
-const NOT_REGISTERED: [i32; 2] = [301, -401];
+const SUCCESS: i32 = 200;
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The fields that a listener reads from responses and pushes.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct NacosMessage {
     result_code: i32,
@@ -76,6 +78,13 @@ struct NacosMessage {
     content: Option<String>,
 }
 
+impl NacosMessage {
+    fn into_error(self, class: &str) -> BoxError {
+        let (result, error) = (self.result_code, self.error_code);
+        format!("{class} has failed with result {result} and error {error}").into()
+    }
+}
+
 async fn call_and_parse(
     connection: &mut Connection,
     class: &str,
@@ -83,6 +92,26 @@ async fn call_and_parse(
 ) -> Result<NacosMessage, BoxError> {
     let response = connection.call(class, json).await?;
     Ok(serde_json::from_slice(response.json())?)
+}
+
+/// Repeats a call that may come too early. A server rejects calls until it has processed the
+/// connection's setup, and Nacos rejects queries until a published value has reached its cache.
+async fn call_until_accepted(
+    connection: &mut Connection,
+    class: &str,
+    json: &str,
+) -> Result<NacosMessage, BoxError> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    loop {
+        let response = call_and_parse(connection, class, json).await?;
+        if response.result_code == SUCCESS {
+            return Ok(response);
+        }
+        if Instant::now() > deadline {
+            return Err(response.into_error(class));
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
 }
 
 /// Returns the fields that name a configuration, without the enclosing braces.
@@ -103,16 +132,16 @@ async fn call_until(
         "config"
     };
     let mut connection = Connection::open(server, module).await?;
-    let mut count = 0;
+    call_until_accepted(&mut connection, class, &bodies[0]).await?;
+
+    let mut count = 1;
     while Instant::now() < deadline {
         let response =
             call_and_parse(&mut connection, class, &bodies[count % bodies.len()]).await?;
-        let codes = [response.error_code, response.result_code];
-        if response.result_code == 200 {
-            count += 1;
-        } else if count > 0 || !codes.iter().any(|code| NOT_REGISTERED.contains(code)) {
-            return Err(format!("{response:?}").into());
+        if response.result_code != SUCCESS {
+            return Err(response.into_error(class));
         }
+        count += 1;
     }
     Ok(count as u64)
 }
@@ -160,14 +189,7 @@ async fn run_listener(
     };
 
     let mut listen = with_md5("");
-    // Listen requests fail until the server has registered the client's stream.
-    while call_and_parse(connection, LISTEN, &listen)
-        .await?
-        .result_code
-        != 200
-    {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    call_until_accepted(connection, LISTEN, &listen).await?;
     drop(permit);
     value_sender.send(String::new())?;
 
@@ -180,7 +202,7 @@ async fn run_listener(
 
         // Like the Java client, find out what changed, query the new value, and listen again.
         call_and_parse(connection, LISTEN, &listen).await?;
-        let value = call_and_parse(connection, "ConfigQueryRequest", &query).await?;
+        let value = call_until_accepted(connection, QUERY, &query).await?;
         listen = with_md5(&value.md5.unwrap_or_default());
         value_sender.send(value.content.unwrap_or_default())?;
         call_and_parse(connection, LISTEN, &listen).await?;
@@ -226,8 +248,11 @@ async fn main() -> Result<(), BoxError> {
 
     if let Some(seconds) = query_seconds {
         publish_value(server, &data_id, &"x".repeat(bytes)).await?;
-        let queries = vec![vec![format!("{{{}}}", key_fields(&data_id))]; clients];
-        let rate = measure_rate(server, "ConfigQueryRequest", queries, seconds).await?;
+        let query = format!("{{{}}}", key_fields(&data_id));
+        let connection = &mut Connection::open(server, "config").await?;
+        call_until_accepted(connection, QUERY, &query).await?;
+
+        let rate = measure_rate(server, QUERY, vec![vec![query]; clients], seconds).await?;
         println!("{rate} queries/s");
         return Ok(());
     }
