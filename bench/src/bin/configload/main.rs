@@ -80,8 +80,8 @@ struct NacosMessage {
 
 impl NacosMessage {
     fn into_error(self, class: &str) -> BoxError {
-        let (result, error) = (self.result_code, self.error_code);
-        format!("{class} has failed with result {result} and error {error}").into()
+        let codes = format!("result {} and error {}", self.result_code, self.error_code);
+        format!("{class} has failed with {codes}").into()
     }
 }
 
