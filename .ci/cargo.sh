@@ -59,7 +59,7 @@ cargo_nextest() {
 # ignored_names REASON: prints the names of the test functions that are marked #[ignore = "REASON"].
 ignored_names() {
     grep -rhF -A 1 --include '*.rs' --exclude-dir target --exclude-dir node_modules "#[ignore = \"$1\"]" "$repository" |
-        sed -nE 's/^ *(async )?fn ([a-z0-9_]+).*/\2/p'
+        sed -nE 's/.*\bfn ([a-z0-9_]+).*/\1/p'
 }
 
 # ignored_tests REASON: runs exactly the tests that are marked #[ignore = "REASON"].

@@ -145,7 +145,7 @@ fn execute_after_a_failed_prepare_does_not_run_the_previous_statement() {
 
 #[test]
 #[ignore = "needs MariaDB"]
-pub fn bulks_in_opposite_orders_do_not_deadlock_on_the_pool() {
+fn bulks_in_opposite_orders_do_not_deadlock_on_the_pool() {
     let name = "bulk_orders";
     RunningProxy::start(name)
         .client()
